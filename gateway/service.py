@@ -50,6 +50,8 @@ from serving.admission.overload import Overload
 from serving.experiments.relays import Relays
 from serving.experiments.switch import Switch
 from serving.monitoring.forks import Forks
+from serving.monitoring.metrics import disk_free_bytes
+from serving.process.batcher import Batcher
 from serving.process.stopping import StopSignal
 from serving.process.tasks import BackgroundTasks, in_thread
 from serving.settings import at_least
@@ -79,6 +81,7 @@ class Gateway:
         self.address = key.address
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis)
+        state.writes = journal.writes
         names = {validator.rpc_url: validator.name for validator in config.validators}
         relays = Relays(Switch(config.faults_file, key.address), config.name, names) if config.faults_file else None
         # Parsing takes several times a response's size. By default, this limit equals a validator's for its responses.
@@ -119,10 +122,10 @@ class Gateway:
         calls = self.outbox.register(
             CallKind(self.chain, lambda: self.elections.rules, state.elections.find, self.address)
         )
-        self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
+        self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm(), journal.writes)
         shared = {"master.secret": secret, "callback.secret": self.callbacks.secret}
         self.fingerprints = fingerprints(shared, self.domain.genesis_hash)
-        self.publications = Publications(config.publications, self.domain)
+        self.publications = Publications(config.publications, self.domain, journal.writes)
         self.anchors = AnchorService(
             self.outbox,
             self.pool,
@@ -133,8 +136,8 @@ class Gateway:
             self.callbacks,
             self.publications,
         )
-        keys = ElectionKeys(secret, self.domain, config.election_keys)
-        boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts"))
+        keys = ElectionKeys(secret, self.domain, config.election_keys, journal.writes)
+        boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts"), journal.writes)
         self.elections: Elections = Elections(
             self.chain,
             self.follower,
@@ -176,6 +179,7 @@ class Gateway:
         # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
         # lookups could use up all connections, and validators would seem unreachable.
         self.late_lookup_slots = Allowance(LATE_LOOKUPS_MAX)
+        self.free_bytes = Batcher(self._measure_disks)  # one call at a time, since a stalled disk keeps its thread
         self.has_recovered = asyncio.Event()  # set once the outbox has the journal's records
         self.is_starting = True  # until `start` has returned
         self._locks: list[FileLock] = []
@@ -197,6 +201,13 @@ class Gateway:
     def _load_state(self, genesis: Genesis) -> VerifiedState:
         overrides = load_overrides(self.config.overrides, self.domain.genesis_hash)
         return load_state(self.config.state, self.domain, genesis, overrides)
+
+    async def _measure_disks(self, _: list[None]) -> dict[str, int]:
+        free_bytes = {}
+        for what, folder in (("journal", self.config.journal), ("spool", self.config.spool)):
+            with contextlib.suppress(OSError):
+                free_bytes[what] = await in_thread(disk_free_bytes, folder)
+        return free_bytes
 
     def hold(self, lock: FileLock) -> None:
         """Keep a lock as long as the gateway runs."""
@@ -257,6 +268,7 @@ class Gateway:
         await self.follower.stop()
         await self.pool.stop()
         await self.journal.stop()
+        await self.free_bytes.stop()
         if self.outbox.pending_count:
             ballots = cast("dict[int, int]", self.ballots.pending_counts)  # a ballot's group is its election
             log.warning(

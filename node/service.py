@@ -75,6 +75,7 @@ from serving.monitoring.conditions import Code, Condition, ConditionLog, has_cod
 from serving.monitoring.fallbacks import check_libraries
 from serving.monitoring.forks import Forks
 from serving.monitoring.metrics import FORK_DETECTED, MetricsServer, Page
+from serving.monitoring.warnings import DISK_STALLED
 from serving.network.endpoint import Endpoint, parse_bind
 from serving.process.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.process.logs import Format, configure, fields
@@ -641,6 +642,8 @@ class Service:
         """
         if self._stop is not None and self._stop.requested:
             return False, "stopping"
+        if self._disk.writes.is_stalled():
+            return False, DISK_STALLED
         if (syncing := self.syncing()) is not None:
             return False, f"catching up: at height {syncing.current} of {syncing.highest}"
         count = count_reachable(self)

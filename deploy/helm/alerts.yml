@@ -212,7 +212,7 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook: docs/reference/alerts.md#psephosgatewaystorage
-          summary: "{{ $labels.instance }} is at level {{ $value }}: its journal's disk has failed"
+          summary: "{{ $labels.instance }} is at level {{ $value }}: its disk has failed or stalls"
       - alert: PsephosSecretsDiffer
         expr: count by (secret) (count by (secret, fingerprint) (psephos_gateway_secret_info)) > 1
         labels: {severity: critical}

@@ -18,8 +18,10 @@ from gateway.config import CallbacksConfig
 from gateway.messages.problems import Conflict, Forbidden, Invalid, Problem, Unavailable
 from gateway.messages.requests import show_batch_id
 from gateway.messages.responses import CallbackResponse
+from gateway.outbox.entry import require_responsive_disk
 from light.checking.records import Anchor
 from serving.disk.keyfiles import read_or_make_secret
+from serving.monitoring.warnings import WriteTimer
 from serving.network.authorities import HTTPS
 from serving.network.endpoint import Endpoint
 from serving.process.tasks import BackgroundTasks, in_thread
@@ -58,12 +60,13 @@ def _make_client() -> "httpx.AsyncClient":
 class Callbacks:
     """Sends callbacks, and knows what became of them. Each host has its own queue and senders."""
 
-    def __init__(self, config: CallbacksConfig, is_in_doubt: Callable[[], bool]) -> None:
+    def __init__(self, config: CallbacksConfig, is_in_doubt: Callable[[], bool], writes: WriteTimer) -> None:
         """If callbacks are enabled, load the signing secret or create it. Raises SecretError.
 
         Nothing is sent while `is_in_doubt` returns True: a message may name a block that the validators have lost.
         """
         self._config = config
+        self._writes = writes
         self._is_in_doubt = is_in_doubt
         self._http = _make_client() if config.hosts else None
         self._hosts = frozenset(config.hosts)
@@ -160,6 +163,7 @@ class Callbacks:
         `caller` is the name of the API key. Anybody can repeat a public anchor, so a callback that waits or has failed
         stays its owner's.
         """
+        require_responsive_disk(self._writes)
         batch_id = anchor.batch_id
         async with self._lock(batch_id):
             owner = caller
@@ -173,7 +177,7 @@ class Callbacks:
                 owner = earlier.owner
             callback = Callback(batch_id, url, anchor, owner, attempts=0 if known is None else known.attempts)
             try:
-                await in_thread(files.write, self._config.folder, callback)
+                await in_thread(self._writes.run, files.write, self._config.folder, callback)
             except OSError as error:
                 detail = f"The anchor is stored, but its callback cannot be: {error.strerror}. Send the request again."
                 raise Unavailable("not-durable", detail) from None
@@ -197,7 +201,7 @@ class Callbacks:
         """Drop the callback of a batch."""
         async with self._lock(batch_id):
             if (callback := self._take_out(batch_id)) is not None:
-                await _change_file(self._path(callback).unlink)
+                await self._change_file(self._path(callback).unlink)
 
     async def notify(self, batch_id: bytes, body: dict[str, Any], *, ended: bool) -> None:
         """Start to send a message about a batch. Set `ended` if this is the batch's last message."""
@@ -210,7 +214,7 @@ class Callbacks:
             callback.ended = ended
             callback.status = "pending"
             callback.failures = 0
-            await _change_file(files.write, self._config.folder, callback)
+            await self._change_file(files.write, self._config.folder, callback)
             self._schedule(callback, 0)
 
     def _find(self, batch_id: bytes) -> Callback | Ended | None:
@@ -237,7 +241,7 @@ class Callbacks:
     async def _forget_ended(self, batch_id: bytes) -> None:
         for kept in self._ended.values():
             if (ended := kept.pop(batch_id, None)) is not None:
-                await _change_file(self._path(ended).unlink)
+                await self._change_file(self._path(ended).unlink)
 
     def _schedule(self, callback: Callback, delay_s: float) -> None:
         if callback.body is not None and not self._is_stopped:
@@ -286,7 +290,7 @@ class Callbacks:
             callback.body = None
             callback.status = "delivered" if error is None else "failed"
         if pause_s is not None or not callback.ended:
-            await _change_file(files.write, self._config.folder, callback)
+            await self._change_file(files.write, self._config.folder, callback)
             self._schedule(callback, pause_s or 0)
         elif error is None:
             await self._end(callback)
@@ -305,7 +309,7 @@ class Callbacks:
     async def _end(self, callback: Callback) -> None:
         """The new name is not synced: after a power cut, the callback is at worst sent once more."""
         ended = Ended(callback.batch_id, callback.attempts, callback.status)
-        await _change_file(self._path(callback).replace, self._path(ended))
+        await self._change_file(self._path(callback).replace, self._path(ended))
         self._take_out(callback.batch_id)
         await self._remember(ended)
 
@@ -348,12 +352,11 @@ class Callbacks:
     def _path(self, known: Callback | Ended) -> Path:
         return files.path_of(self._config.folder, known)
 
-
-async def _change_file(change: Callable[..., object], *arguments: object) -> None:
-    try:
-        await in_thread(change, *arguments)
-    except OSError as error:
-        log.warning("a callback's file cannot be changed, so a restart may repeat the callback: %s", error)
+    async def _change_file(self, change: Callable[..., object], *arguments: object) -> None:
+        try:
+            await in_thread(self._writes.run, change, *arguments)
+        except OSError as error:
+            log.warning("a callback's file cannot be changed, so a restart may repeat the callback: %s", error)
 
 
 def next_pause_s(config: CallbacksConfig, failures: int, failing_s: float) -> float | None:

@@ -14,6 +14,7 @@ from typing import Any
 
 from chain.domain import Domain
 from gateway.messages.problems import Conflict, Invalid
+from gateway.outbox.entry import require_responsive_disk
 from light.checking.publication import (
     Publication,
     Published,
@@ -25,6 +26,8 @@ from light.checking.receipt import InvalidReceipt
 from light.following.loss_watch import ConfirmedBlocks
 from light.reading.reads import ChainReader
 from serving.disk.files import make_folder, write_atomically
+from serving.monitoring.warnings import WriteTimer
+from serving.process.tasks import in_thread
 
 log = logging.getLogger(__name__)
 
@@ -37,9 +40,11 @@ class Publications:
     A publication is verified when it arrives, and again at its first use after a start. Years make tens of thousands.
     """
 
-    def __init__(self, folder: Path, domain: Domain) -> None:
+    def __init__(self, folder: Path, domain: Domain, writes: WriteTimer) -> None:
         self._folder = folder
         self._domain = domain
+        self._writes = writes
+        self._writing = asyncio.Lock()
         self._heights: dict[int, list[int]] = {}  # of the published blocks, in order, by public chain
         self._checked: dict[tuple[int, int], Published | None] = {}  # by public chain and height; None if invalid
         self._by_transaction: dict[bytes, Published] = {}  # the valid ones among these
@@ -103,6 +108,12 @@ class Publications:
         height = found.named.height
         if height < 1 or (await chain.block(height)).header.hash != found.named.block_hash:
             raise Invalid("not-valid", f"The published hash does not match block {height} of this network.")
+        require_responsive_disk(self._writes)
+        async with self._writing:
+            return await self._keep(publication, found)
+
+    async def _keep(self, publication: Publication, found: Published) -> bool:
+        height = found.named.height
         if (existing := next(self._from(found.network, height), None)) and existing.named.height == height:
             if existing.block_hash != found.block_hash:
                 detail = (
@@ -112,8 +123,9 @@ class Publications:
                 )
                 raise Conflict("published-elsewhere", detail)
             return False
-        make_folder(self._folder)
-        write_atomically(self._path(found.network, height), json.dumps(publication_document(publication)))
+        text = json.dumps(publication_document(publication))
+        await in_thread(self._writes.run, make_folder, self._folder)
+        await in_thread(self._writes.run, write_atomically, self._path(found.network, height), text)
         if (found.network, height) not in self._checked:  # else it replaces a file that was invalid
             insort(self._heights.setdefault(found.network, []), height)
         self._checked[found.network, height] = self._by_transaction[found.transaction_hash] = found

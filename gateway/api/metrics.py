@@ -7,7 +7,8 @@ from gateway.service import Gateway
 from light.following.pool import ValidatorStatus
 from serving.http.connections import ConnectionGuard
 from serving.monitoring.histogram import Calls
-from serving.monitoring.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
+from serving.monitoring.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page
+from serving.process.tasks import wait_at_most
 from serving.version import VERSION
 
 LEVEL = Metric(
@@ -75,6 +76,7 @@ METRICS = (
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
     HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE, REJECTED, DELIVERY_LEFT, LOSS, FINGERPRINT,
 )  # fmt: skip
+DISK_WAIT_S = 2.0  # a stalled disk must not hold back the level, on which its alert rests
 
 
 async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuard) -> None:
@@ -121,5 +123,6 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     page.put(OVERLOADED, gateway.overload.refused_count)
     page.put_histograms(HTTP, calls.seconds)
     page.put_counts(HTTP_FAILED, {route: calls.failed[route] for route, _ in calls.seconds})
-    for what, folder in (("journal", gateway.config.journal), ("spool", gateway.config.spool)):
-        page.put(DISK_FREE, disk_free_bytes(folder), what)
+    measuring = gateway.free_bytes.add()
+    if await wait_at_most(DISK_WAIT_S, measuring.result()):
+        page.put_counts(DISK_FREE, await measuring.result())

@@ -22,6 +22,7 @@ from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from serving.admission.reads import without_slot
 from serving.disk.files import SHARED, make_folder, write_atomically
+from serving.monitoring.warnings import WriteTimer
 from serving.process.tasks import cancel_and_wait, in_thread
 
 log = logging.getLogger(__name__)
@@ -47,9 +48,10 @@ class CheckedCount(NamedTuple):
 class Boards:
     """The verdicts on shuffled elections. `folder` can be emptied at any time."""
 
-    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, folder: Path) -> None:
+    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, folder: Path, writes: WriteTimer) -> None:
         self._reader = BoardReader(pool, follower, chain)
         self._folder = folder
+        self._writes = writes
         self._kept: OrderedDict[str, CheckedCount] = OrderedDict()  # the one that was used longest ago comes first
         self._size = 0
         self._tasks: dict[str, asyncio.Task[CheckedCount | None]] = {}
@@ -87,7 +89,7 @@ class Boards:
             except Disputed as error:
                 log.error("the count of election %d is disputed: %s", election.id, error)
                 found = CheckedCount(None, str(error))
-            await in_thread(_save, path, found)
+            await in_thread(self._writes.run, _save, path, found)
         self._kept[name] = found
         self._size = self._size + found.size
         while self._size > ROWS_KEPT:

@@ -13,6 +13,7 @@ from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, electi
 from gateway.messages.problems import Unavailable
 from serving.disk.files import delete, exists, make_folder, write_atomically
 from serving.disk.keyfiles import read_secret
+from serving.monitoring.warnings import WriteTimer
 from serving.process.tasks import in_thread
 
 KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
@@ -29,11 +30,12 @@ class ElectionKeys:
     ballots to voters.
     """
 
-    def __init__(self, master_secret: bytes, domain: Domain, folder: Path) -> None:
+    def __init__(self, master_secret: bytes, domain: Domain, folder: Path, writes: WriteTimer) -> None:
         """Load the random keys from `folder`. Raises SecretError, OSError."""
         self._master_secret = master_secret
         self._domain = domain
         self._folder = folder
+        self._writes = writes
         self.derived = lru_cache(KEPT)(self._derive)  # the public method: `_derive` with a cache
         self._random: OrderedDict[int, ElectionKey] = OrderedDict()
         self._writing = asyncio.Lock()
@@ -77,7 +79,7 @@ class ElectionKeys:
                 raise Unavailable("too-many-keys", f"{RANDOM_MAX} random keys are stored already, which is the limit.")
             key = secrets.token_bytes(MASTER_SECRET_BYTES)
             try:
-                await in_thread(_write, self._folder / f"{id_}.key", key)
+                await in_thread(self._writes.run, _write, self._folder / f"{id_}.key", key)
             except OSError as error:
                 detail = f"The election's key cannot be stored: {error.strerror}."
                 raise Unavailable("not-durable", detail) from None
@@ -92,7 +94,7 @@ class ElectionKeys:
                 return
             path = self._folder / f"{id_}.key"
             try:
-                await in_thread(delete, path)
+                await in_thread(self._writes.run, delete, path)
             except OSError:
                 if await in_thread(exists, path):
                     self._random[id_] = key  # for the next attempt

@@ -10,6 +10,7 @@ from gateway.outbox.sender import Sender
 from light.following.pool import Pool
 from serving.admission.overload import Overload
 from serving.monitoring.conditions import ConditionLog
+from serving.monitoring.warnings import DISK_STALLED
 from serving.process.logs import fields
 from serving.process.tasks import wait_at_most
 
@@ -51,6 +52,8 @@ class Health:
 
     def level_for_new_records(self) -> int:
         """The level without regard to held records, which delay no others."""
+        if self._journal.writes.is_stalled():
+            return 5
         if self._journal.storage is not Storage.JOURNAL:
             return 4 if self._journal.storage is Storage.SPOOL else 5
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
@@ -61,6 +64,8 @@ class Health:
     def meaning(self, level: int) -> str:
         """The present level in words."""
         verdict = self._pool.verdict
+        if level == 5 and self._journal.writes.is_stalled():
+            return f"{DISK_STALLED}: new records are refused"
         if level != 3:
             return LEVELS[level]
         if verdict.status:
@@ -73,12 +78,13 @@ class Health:
         return {"level": level} if level < 3 else {"level": level, "warning": self.meaning(level)}
 
     async def run(self) -> None:
-        """Log each change of the degradation level (see LEVELS) and of its cause, and each delay, until cancelled."""
+        """Log each change of the level and of its cause, and each delay, and end the waits for a stalled disk."""
         before: int | None = None
         said = ""
         delays = ConditionLog()
         while True:
             self._diagnosis.look()
+            self._journal.release_stalled_callers()
             level = self.level()
             if (meaning := self.meaning(level)) != said:
                 changed = f" (before: {before})" if before else ""

@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 from gateway.messages.problems import Unavailable
 from gateway.outbox.queries import Queries
 from light.checking.records import Location, Refusal
+from serving.monitoring.warnings import DISK_STALLED, WriteTimer
 from serving.process.batcher import Batch
 from serving.process.tasks import call_later
 
@@ -19,10 +20,17 @@ TICK_S = 0.02  # timer resolution: a timeout may fire up to this much too late
 
 
 class NotDurable(Unavailable):
-    """Neither the journal nor the spool could store the record, so it is not accepted."""
+    """The record cannot be acknowledged. Yet a write that has failed or stalled may still have stored it."""
 
     def __init__(self, why: str, **extra: Any) -> None:
-        super().__init__("not-durable", f"The record was not accepted: {why}.", **extra)
+        detail = f"The record is not safely stored: {why}. An attempt may still count, so send the same request again."
+        super().__init__("not-durable", detail, **extra)
+
+
+def require_responsive_disk(writes: WriteTimer) -> None:
+    """Raise NotDurable while a write is stalled, so that a new request does not wait behind it."""
+    if writes.is_stalled():
+        raise NotDurable(DISK_STALLED, level=5)
 
 
 class Waiter(Protocol):

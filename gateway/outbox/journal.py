@@ -31,7 +31,7 @@ from gateway.outbox.marks import LossMark
 from gateway.outbox.replay import Replay, Replayed, Selection, segment_name
 from gateway.outbox.segments import Segments
 from light.following.loss_watch import ConfirmedBlocks
-from serving.monitoring.warnings import WriteTimer
+from serving.monitoring.warnings import DISK_STALLED, WriteTimer
 from serving.process.batcher import Batcher, BatchFailed
 from serving.process.tasks import call_later
 
@@ -88,7 +88,7 @@ class Journal:
         self._has_started = False
         self._failure_logged = False  # whether the failure of both folders has been logged
         self.loss = main.loss
-        self.writes = WriteTimer()
+        self.writes = WriteTimer()  # also times the gateway's other files
         self.storage = Storage.JOURNAL
         self.last_error: str | None = None
         self.accepted_count = 0  # records synced since this process started
@@ -188,6 +188,11 @@ class Journal:
         if self._stopping:
             raise NotDurable("the gateway is stopping")
         entry.commit = self._commits.add(entry)
+
+    def release_stalled_callers(self) -> None:
+        """If a write is stalled, let `Entry.durable` raise NotDurable. The entries stay pending, and may yet count."""
+        if self.writes.is_stalled() and not self._stopping:  # `stop` must wait for the disk
+            self._commits.answer_early(DISK_STALLED)
 
     def amend(self, entry: Entry[Any]) -> None:
         """Write a pending entry again, because its record or note has changed. Like `settle`, this does not wait."""

@@ -11,7 +11,7 @@ from gateway.access import CALLER
 from gateway.config import LimitsConfig
 from gateway.messages.problems import Unavailable
 from gateway.outbox.delivery import Delivery, Prepare
-from gateway.outbox.entry import Entry
+from gateway.outbox.entry import Entry, require_responsive_disk
 from gateway.outbox.journal import Journal
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.replay import RECENT_MAX
@@ -86,7 +86,7 @@ class Outbox:
         """Start to store and deliver a record. Await the entry's `durable` or `final` before acknowledging it.
 
         If a record with the same key is pending, this returns that record's entry instead. An entry that is final or
-        refused is replaced. Raises Unavailable if too many records are pending, or if the gateway is stopping.
+        refused is replaced. Raises Unavailable if too many are pending, the disk stalls, or the gateway is stopping.
         The `note` is journaled with the record. Unless it `is_limited`, a record is taken however many are pending.
         """
         kind = self._kinds[type(record)]
@@ -98,6 +98,7 @@ class Outbox:
                 return known
             # After a crash, the journal tells the two apart by their times, so these must rise even if the clock falls.
             entry.received_at_ms = entry.updated_at_ms = max(entry.received_at_ms, known.received_at_ms + 1)
+        require_responsive_disk(self._journal.writes)
         if is_limited and (self.pending_count >= self._count_max or self.pending_bytes >= self._bytes_max):
             limit = "pending_max" if self.pending_count >= self._count_max else "pending_bytes_max"
             raise Unavailable(

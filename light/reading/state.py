@@ -30,6 +30,7 @@ from light.checking.validator_sets import ValidatorSets
 from light.reading.definitions import ProvenElection, ProvenTally, TrusteeProgress
 from light.reading.rolls import Voters
 from serving.disk.files import sync_file, write_atomically
+from serving.monitoring.warnings import WriteTimer
 from serving.process.batcher import Batcher
 from serving.process.tasks import in_thread
 
@@ -155,6 +156,7 @@ class VerifiedState:
         self._unsaved: dict[str, bytes] = {}  # the lines that the file still lacks
         self._lines_bytes = 0
         self._file_bytes = 0
+        self.writes = WriteTimer()
         self.save_error: str | None = None  # why the last write has failed, if it has
         self._saves: Batcher[None, OSError | None] = Batcher(self._save)
 
@@ -224,7 +226,7 @@ class VerifiedState:
             self._change(name, value)
         if self._unsaved:
             try:
-                await in_thread(self._write)
+                await in_thread(self.writes.run, self._write)
             except OSError as error:
                 self.save_error = error.strerror or str(error)
                 return error

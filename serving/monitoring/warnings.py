@@ -6,6 +6,8 @@ from collections.abc import Callable
 SLOW_ROUND_TRIP_S = 0.5
 SLOW_MBIT_S = 20
 SLOW_WRITE_S = 1.0  # a round on quick links ends after this time
+STALLED_WRITE_S = 20.0
+DISK_STALLED = f"a write to disk has not returned for {STALLED_WRITE_S:.0f} s or more"
 LATELY_S = 60  # for so long, a slow write or transfer is named
 
 
@@ -26,26 +28,33 @@ def disk_figure(write_s: float) -> str:
 
 
 class WriteTimer:
-    """Times the writes of one thread in that thread, so that a busy event loop is not taken for a slow disk."""
+    """Times each write in the thread that makes it, so that a busy event loop is not taken for a slow disk."""
 
     def __init__(self) -> None:
-        self._began_s: float | None = None  # of the write that is under way, on the monotonic clock
+        self._began_s: list[float] = []  # of the writes that are under way, on the monotonic clock
         self._slow = (0.0, 0.0)  # when the latest slow write ended, and how long it took
 
-    def run(self, write: Callable[..., None], *arguments: object) -> None:
-        """Call `write`, and raise what it raises."""
-        self._began_s = began_s = time.monotonic()
+    def run(self, write: Callable[..., object], *arguments: object) -> None:
+        """Call `write`, and raise what it raises. Several threads may do so at once."""
+        began_s = time.monotonic()
+        self._began_s.append(began_s)
         try:
             write(*arguments)
         finally:
             if (took_s := time.monotonic() - began_s) >= SLOW_WRITE_S:
                 self._slow = began_s + took_s, took_s
-            self._began_s = None
+            self._began_s.remove(began_s)
+
+    def is_stalled(self) -> bool:
+        """Whether a write has taken STALLED_WRITE_S seconds, and has still not returned."""
+        return self._running_s() >= STALLED_WRITE_S
 
     def slow_s(self) -> float:
         """The seconds that a slow write has taken, if one is under way or has ended lately. Otherwise 0."""
-        now_s = time.monotonic()
-        began_s = self._began_s
         (ended_s, took_s) = self._slow
-        longest_s = max(0 if began_s is None else now_s - began_s, took_s if now_s - ended_s < LATELY_S else 0)
+        longest_s = max(self._running_s(), took_s if time.monotonic() - ended_s < LATELY_S else 0)
         return longest_s if longest_s >= SLOW_WRITE_S else 0
+
+    def _running_s(self) -> float:
+        oldest = self._began_s[:1]  # a copy, since another thread may empty the list
+        return time.monotonic() - oldest[0] if oldest else 0

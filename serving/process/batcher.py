@@ -63,7 +63,7 @@ class Batcher(Generic[T, R]):
         self._pause_s = pause_s
         self._turn = asyncio.Semaphore(calls_max)
         self._open: dict[Hashable, Batch[T, R]] = {}  # the batch that takes new items, by key
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._unfinished: set[Batch[T, R]] = set()
 
     def add(self, *items: T, key: Hashable = None) -> Batch[T, R]:
         """Put the items into one batch, and return it. Items with different keys never share a batch.
@@ -75,13 +75,20 @@ class Batcher(Generic[T, R]):
             batch = self._open[key] = Batch()
             batch.task = spawn(self._run(batch, key))
             batch.task.add_done_callback(partial(self._on_end, batch, key))
-            self._tasks.add(batch.task)
+            self._unfinished.add(batch)
         batch.items += items
         return batch
 
+    def answer_early(self, result: R) -> None:
+        """Give all batches that have no result yet this one. Their calls are still made, and then replace it."""
+        self._open.clear()  # later items wait for a result of their own
+        for batch in self._unfinished:
+            batch._result = batch._result or (result,)
+            batch._ended.set()
+
     async def stop(self) -> None:
         """Cancel all batches that have not ended."""
-        await cancel_and_wait(*self._tasks)
+        await cancel_and_wait(*(batch.task for batch in self._unfinished))
 
     async def _run(self, batch: Batch[T, R], key: Hashable) -> None:
         async with self._turn:
@@ -98,7 +105,7 @@ class Batcher(Generic[T, R]):
         if self._open.get(key) is batch:
             del self._open[key]
 
-    def _on_end(self, batch: Batch[T, R], key: Hashable, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
+    def _on_end(self, batch: Batch[T, R], key: Hashable, _: asyncio.Task[None]) -> None:
+        self._unfinished.discard(batch)
         self._close(batch, key)
         batch._ended.set()

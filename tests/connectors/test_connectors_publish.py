@@ -24,7 +24,9 @@ from light.checking.receipt import InvalidReceipt
 from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.cli import main
+from serving.monitoring.warnings import WriteTimer
 from tests.support.gateway.network import Network, until
+from tests.support.harness.stalls import stalled
 from tests.support.node.lone_node import ALICE, BOB, VALIDATOR_KEYS, LoneNode
 from tests.support.readers.outside_checkers import PAGES, ask_pages
 from tests.support.readers.publishing import DOMAIN, KEY, PublisherHarness
@@ -119,13 +121,14 @@ async def test_mismatched_receipt_or_publication_is_refused(
         assert ask_pages([case])[case][0] is False
 
 
+@pytest.mark.slow
 async def test_gateway_refuses_a_second_publication_of_the_same_height(
     network: Network, public: tuple[LoneNode, str], harness: PublisherHarness, begin: Callable[..., PublisherHarness]
 ) -> None:
     second = begin(public[1])
     second.look = harness.look  # type: ignore[method-assign]
     bodies = []
-    async with network.gateway() as (_, call):
+    async with network.gateway() as (gateway, call):
         await call.vote("ada")
         for one in (harness, second):
             await one.step(0)
@@ -133,7 +136,13 @@ async def test_gateway_refuses_a_second_publication_of_the_same_height(
             await one.step(1)
             (file,) = one.config.folder.glob("*.json")
             bodies.append(json.loads(file.read_bytes()))
-        responses = [await call.post("/api/publications", body) for body in (bodies[0], *bodies)]
+        with stalled("gateway.anchors.publications.write_atomically"):  # so that the others come during the write
+            posts = [asyncio.create_task(call.post("/api/publications", bodies[0]))]
+            await until(gateway.config.publications.exists, "the first is being stored")
+            posts += [asyncio.create_task(call.post("/api/publications", body)) for body in bodies]
+            await until(lambda: gateway.health.level() == 5, "the stall is noticed")
+            assert (await call.post("/api/publications", bodies[0])).json()["code"] == "not-durable"
+        responses = await asyncio.gather(*posts)
         assert [one.status_code for one in responses] == [201, 200, 409]
         (kept,) = harness.published(network.node.chain.domain)
         assert kept.block_hash.hex() in responses[2].json()["detail"]
@@ -204,7 +213,7 @@ async def test_callers_with_unknown_hashes_share_one_search_through_the_publicat
 ) -> None:
     for network, height in ((1, 1), (137, 2), (1, 3), (137, 4)):
         (tmp_path / f"{network}-{height:012}.json").touch()
-    publications, check = Publications(tmp_path, DOMAIN), Mock()
+    publications, check = Publications(tmp_path, DOMAIN, WriteTimer()), Mock()
     publications.load()
     monkeypatch.setattr(publications, "_check", check)
     searches = (publications.by_transaction(bytes([number]) * 32, Mock()) for number in range(3))

@@ -1,5 +1,6 @@
 """An observer is ready only once it has caught up, and can sign as soon as it is voted in."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -9,7 +10,10 @@ from chain.rules import NEWEST
 from node.config import load_config
 from node.p2p.events import PeerInfo
 from node.service import Service
+from serving.monitoring.warnings import DISK_STALLED
 from tests.support.cluster.organiser import in_process
+from tests.support.gateway.network import until
+from tests.support.harness.stalls import stalled
 
 
 @pytest.fixture
@@ -38,3 +42,12 @@ async def test_it_is_not_ready_before_it_has_the_blocks_of_a_quorum(
         ]
         monkeypatch.setattr(observer, "peers", peers.copy)
         assert observer.ready()[0] is is_ready, heads
+
+
+@pytest.mark.slow
+async def test_it_is_not_ready_while_a_write_is_stalled(observer: Service) -> None:
+    with stalled("node.storage.leveldb.LevelDB.write"):
+        writing = asyncio.create_task(observer._disk.commit({}))
+        await until(lambda: observer.ready() == (False, DISK_STALLED), "the stall is noticed")
+    await writing
+    assert DISK_STALLED not in observer.ready()

@@ -12,6 +12,7 @@ from gateway.elections.keys import ElectionKeys
 from gateway.outbox.disk import Disk
 from gateway.outbox.segments import Segments
 from psephos.cli import main
+from serving.monitoring.warnings import WriteTimer
 from tests.support.cluster.organiser import in_process
 from tests.support.gateway.records import DOMAIN, ballot_event, make_ballot
 
@@ -70,7 +71,7 @@ def test_all_that_a_folder_holds_is_listed_wherever_its_settings_put_it(tmp_path
     assert "holds no pending" not in in_process(None, "journal", "verify", str(folder))
     for ended in (Ended(b"a" * 32, 9, "failed"), Ended(b"b" * 32, 1, "delivered")):
         callback_files.path_of(disk / "callbacks", ended).touch()
-    asyncio.run(ElectionKeys(bytes(32), DOMAIN, disk / "election-keys").make(42))
+    asyncio.run(ElectionKeys(bytes(32), DOMAIN, disk / "election-keys", WriteTimer()).make(42))
     (disk / "publications").mkdir()
     (disk / "publications" / "1-000000000007.json").touch()
     write_journal(disk)

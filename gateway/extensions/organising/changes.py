@@ -34,7 +34,7 @@ from gateway.messages.problems import (
 )
 from gateway.messages.requests import ElectionBody, RollBody
 from gateway.messages.texts import NO_TRUSTEES, UNEQUAL_WEIGHTS
-from gateway.outbox.entry import Entry
+from gateway.outbox.entry import Entry, require_responsive_disk
 from gateway.service import Gateway
 from gateway.votes.views import location_view
 from light.checking.identifiers import show_election_id
@@ -70,6 +70,7 @@ async def create(
         with contextlib.suppress(NoValidator):
             await elections.reread(id_)  # also learns whether newer rules are in force by now
     definition = elections.definition_of(body, organiser_for(caller, elections.rules))
+    require_responsive_disk(gateway.journal.writes)  # a random key is written before the election's record
     key = await elections.random_key(id_) if body.voter_key == "random" else elections.keys.derived(id_)
     definition = replace(definition, key_check=key.check)
     shown, is_new = await _create(gateway, body, definition, wait_s, caller)

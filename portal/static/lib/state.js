@@ -36,8 +36,8 @@ function stateOf(network) {
       away,
       title: 'No records are taken: this gateway cannot keep any.',
       text:
-        'Nothing that was taken is lost. Its disks are full or fail: make room on them, ' +
-        'then start the gateway again.',
+        'Nothing that was taken is lost. Its disks are full, fail or do not answer: ' +
+        'make room on them or repair them, then start the gateway again.',
     }
   }
   if (network.history) {

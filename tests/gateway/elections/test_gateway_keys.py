@@ -22,6 +22,7 @@ from gateway.server import open_gateway
 from light.checking.records import create_call
 from light.reading.definitions import ProvenElection
 from serving.disk.keyfiles import SecretError
+from serving.monitoring.warnings import WriteTimer
 from tests.support.gateway.network import SECRET, Caller, Network, until
 from tests.support.gateway.records import DOMAIN
 from tests.support.node.lone_node import ADDRESSES, GATEWAY_KEY
@@ -189,7 +190,7 @@ async def test_a_key_whose_file_is_gone_is_not_used_again(tmp_path: Path, monkey
     def fail(_: Path) -> None:
         raise OSError("no sync")
 
-    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path, WriteTimer())
     await keys.make(7)
     monkeypatch.setattr("serving.disk.files.sync_folder", fail)
     with pytest.raises(OSError, match="no sync"):
@@ -198,23 +199,23 @@ async def test_a_key_whose_file_is_gone_is_not_used_again(tmp_path: Path, monkey
 
 
 async def test_a_key_that_is_being_erased_is_not_given_to_a_new_election(tmp_path: Path) -> None:
-    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path, WriteTimer())
     old = await keys.make(7)
     _, _, new = await asyncio.gather(keys.erase(7), keys.erase(7), keys.make(7))
     assert new.check != old.check
     assert keys.random(7) is new
-    assert ElectionKeys(SECRET, DOMAIN, tmp_path).matching(7, None).check == new.check
+    assert ElectionKeys(SECRET, DOMAIN, tmp_path, WriteTimer()).matching(7, None).check == new.check
 
 
 async def test_an_erasure_that_waits_for_the_disk_spares_a_newer_key(tmp_path: Path) -> None:
-    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path, WriteTimer())
     await keys.make(7)
     _, new, _ = await asyncio.gather(keys.make(8), keys.make(7), keys.erase(7))
-    assert ElectionKeys(SECRET, DOMAIN, tmp_path).matching(7, None).check == new.check
+    assert ElectionKeys(SECRET, DOMAIN, tmp_path, WriteTimer()).matching(7, None).check == new.check
 
 
 async def test_a_key_whose_file_cannot_be_deleted_is_tried_again(tmp_path: Path) -> None:
-    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path, WriteTimer())
     await keys.make(7)
     (tmp_path / "7.key").unlink()
     (tmp_path / "7.key").mkdir()
@@ -225,29 +226,29 @@ async def test_a_key_whose_file_cannot_be_deleted_is_tried_again(tmp_path: Path)
 
 async def test_a_random_key_is_durable_before_it_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = tmp_path / "keys"
-    keys = ElectionKeys(SECRET, DOMAIN, folder)
+    keys = ElectionKeys(SECRET, DOMAIN, folder, WriteTimer())
     made = await keys.make(7)
     assert (await keys.make(7)) is made
     assert made.check != keys.derived(7).check
     assert keys.matching(7, None) is keys.matching(7, made.check) is made
     assert keys.matching(7, keys.derived(7).check) is keys.matching(7, bytes(32)) is keys.derived(7)
     (folder / "8.new").write_text("torn")  # the gateway stopped while it wrote the next key
-    again = ElectionKeys(SECRET, DOMAIN, folder)
+    again = ElectionKeys(SECRET, DOMAIN, folder, WriteTimer())
     assert again.next_random_ids(9) == [7]
     assert again.matching(7, None).check == made.check
     await again.make(8)
     await again.erase(7)
-    assert ElectionKeys(SECRET, DOMAIN, folder).next_random_ids(9) == [8]
+    assert ElectionKeys(SECRET, DOMAIN, folder, WriteTimer()).next_random_ids(9) == [8]
     monkeypatch.setattr(election_keys, "RANDOM_MAX", 1)
     with pytest.raises(Problem, match="already"):
         await again.make(9)
     (folder / "8.key").chmod(0o644)
     with pytest.raises(SecretError, match="0600"):
-        ElectionKeys(SECRET, DOMAIN, folder)
+        ElectionKeys(SECRET, DOMAIN, folder, WriteTimer())
     blocked = tmp_path / "blocked"
     blocked.write_text("a file where the folder should be")
     with pytest.raises(Problem, match="cannot be stored"):
-        await ElectionKeys(SECRET, DOMAIN, blocked / "keys").make(1)
+        await ElectionKeys(SECRET, DOMAIN, blocked / "keys", WriteTimer()).make(1)
 
 
 async def test_two_gateways_cannot_share_a_key_or_a_journal(network: Network, tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from gateway.config import CallbacksConfig
 from light.following.rpc_client import RpcClient, RpcFailure
 from psephos.helpers.gatewayclient import GatewayClient
 from psephos.helpers.nodeclient import NodeClient
+from serving.monitoring.warnings import WriteTimer
 from serving.network import authorities
 from serving.network.authorities import HTTPS
 from serving.network.fetching import async_client_for, fetch_async
@@ -70,7 +71,7 @@ async def port(company: ssl.SSLContext) -> AsyncIterator[int]:
 
 
 async def callback(url: str) -> str | None:
-    callbacks = Callbacks(CallbacksConfig(hosts=("localhost",), timeout_ms=60_000), lambda: False)
+    callbacks = Callbacks(CallbacksConfig(hosts=("localhost",), timeout_ms=60_000), lambda: False, WriteTimer())
     try:
         return await callbacks._post(url, {"id": 1})
     finally:
