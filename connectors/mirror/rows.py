@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
 from functools import lru_cache
-from hashlib import sha256
 from typing import Any
 from uuid import UUID
 
@@ -237,8 +236,6 @@ def _ids(batch: bytes) -> tuple[UUID, UUID | None]:
     """Return an anchor's id (as the gateway assigns it) and the UUID of its batch.
 
     A batch id is normally a UUID followed by 16 zero bytes, but the chain accepts any 32 bytes. If the id is not in
-    the normal form, the batch's UUID is None, and the anchor's id is derived from a hash of the batch id.
+    the normal form, the batch's UUID is None.
     """
-    if batch[16:] == _UUID_PADDING:
-        return UUID(anchor_id(batch)), UUID(bytes=batch[:16])
-    return UUID(bytes=sha256(batch).digest()[:16], version=5), None
+    return UUID(anchor_id(batch)), UUID(bytes=batch[:16]) if batch[16:] == _UUID_PADDING else None

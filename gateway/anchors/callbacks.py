@@ -16,9 +16,9 @@ from gateway.anchors import callback_files as files
 from gateway.anchors.callback_files import Callback, Ended
 from gateway.config import CallbacksConfig
 from gateway.messages.problems import Conflict, Forbidden, Invalid, Problem, Unavailable
-from gateway.messages.requests import show_batch_id
 from gateway.messages.responses import CallbackResponse
 from gateway.outbox.entry import require_responsive_disk
+from light.checking.identifiers import batch_text
 from light.checking.records import Anchor
 from serving.disk.keyfiles import read_or_make_secret
 from serving.monitoring.warnings import WriteTimer
@@ -282,9 +282,7 @@ class Callbacks:
         if error is not None:
             callback.since_s = callback.since_s if callback.failures else time.time()
             callback.failures += 1
-            log.warning(
-                "callback of batch %s, attempt %d: %s", show_batch_id(callback.batch_id), callback.attempts, error
-            )
+            log.warning("callback of batch %s, attempt %d: %s", batch_text(callback.batch_id), callback.attempts, error)
             pause_s = next_pause_s(self._config, callback.failures, time.time() - callback.since_s)
         if pause_s is None:
             callback.body = None
@@ -299,7 +297,7 @@ class Callbacks:
             await self._give_up(callback, f"{error}, and `callbacks.{limit}` is reached")
 
     async def _give_up(self, callback: Callback, why: str) -> None:
-        batch = show_batch_id(callback.batch_id)
+        batch = batch_text(callback.batch_id)
         log.error(
             "giving up on the callback of batch %s: %s. POST /v1/anchor/%s/retry sends it again", batch, why, batch
         )

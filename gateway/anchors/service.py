@@ -17,13 +17,12 @@ from gateway.anchors.lookups import LOOKUPS_MAX, AnchorLookups
 from gateway.anchors.publications import Publications
 from gateway.config import AnchorsConfig
 from gateway.messages.problems import Invalid, anchor_exists, refused
-from gateway.messages.requests import show_batch_id
 from gateway.messages.responses import AnchorResponse, AnchorStats, AnchorStatus, CallbackResponse, RefusedAnchor
 from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
 from gateway.outbox.membership import Membership
 from gateway.outbox.outbox import Outbox
-from light.checking.identifiers import anchor_id, job_id
+from light.checking.identifiers import anchor_id, batch_text, job_id
 from light.checking.publication import network_name
 from light.checking.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields
 from light.following.pool import NoValidator, Pool
@@ -330,7 +329,7 @@ class AnchorService:
 
     def batch_id(self, given: bytes) -> bytes:
         """Return the batch id if `given` is an anchor id in the cache. Otherwise return `given` unchanged."""
-        return self._batches.get(show_batch_id(given), given)
+        return self._batches.get(batch_text(given), given)
 
     def _on_outcome(self, entry: Entry[Anchor]) -> None:
         if entry.location is not None:
@@ -360,7 +359,7 @@ class AnchorService:
         body: dict[str, object] = {
             "event": f"anchor.{status}",
             "anchor_id": anchor_id(batch_id),
-            "batch_id": show_batch_id(batch_id),
+            "batch_id": batch_text(batch_id),
             **anchor_fields(anchor),
             "status": status,
             "transaction_id": None if location is None else "0x" + location.transaction_hash.hex(),
@@ -388,7 +387,7 @@ class AnchorService:
                 return
             await asyncio.sleep(ASK_AGAIN_S)
         # Neither the journal nor the chain has the anchor, so it was never acknowledged.
-        log.warning("the callback for batch %s is dropped: the batch was never anchored", show_batch_id(batch_id))
+        log.warning("the callback for batch %s is dropped: the batch was never anchored", batch_text(batch_id))
         await self._callbacks.forget(batch_id)
 
     async def _retry_periodically(self) -> None:
@@ -429,7 +428,7 @@ class AnchorService:
         first = max(top - room, 0)
         found = await self._chain.anchors(first, top - first) if top > first else []
         # An anchor that has become final during this call is shown as such, and only once.
-        final_ids = {show_batch_id(anchor_in(on_chain).batch_id) for on_chain in found}
+        final_ids = {batch_text(anchor_in(on_chain).batch_id) for on_chain in found}
         shown = [anchor for anchor in shown if anchor["batch_id"] not in final_ids]
         shown += [self.view(on_chain) for on_chain in reversed(found)]
         return shown, f"c.{first}" if first > 0 else None
@@ -508,7 +507,7 @@ def format_anchor(
     return {
         "anchor_id": anchor_id(batch_id),
         "id": anchor_id(batch_id),
-        "batch_id": show_batch_id(batch_id),
+        "batch_id": batch_text(batch_id),
         "merkle_root": anchor.merkle_root.hex(),
         "product_count": anchor.leaf_count,
         "status": "completed" if on_chain is not None or entry is None else status_of(entry),

@@ -10,10 +10,10 @@ from gateway.api.common import GATEWAY, Json, caller_of, number_of, read_body, r
 from gateway.api.operations import Admission, Parameter, Reply, in_path, in_query, number, operation
 from gateway.messages import responses
 from gateway.messages.problems import Problem, anchor_exists, not_valid
-from gateway.messages.requests import AnchorBody, parse_batch_id, show_batch_id
+from gateway.messages.requests import AnchorBody, parse_batch_id
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
-from light.checking.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
+from light.checking.identifiers import UUID_PATTERN, anchor_id, batch_text, job_id, parse_hash
 from light.checking.records import Anchor
 from light.reading.finding import Consistency
 from light.reading.reads import ChainRecord
@@ -110,7 +110,7 @@ def acknowledgement(anchor: Anchor, status: responses.AnchorStatus) -> responses
     batch_id = anchor.batch_id
     return {
         "anchor_id": anchor_id(batch_id),
-        "batch_id": show_batch_id(batch_id),
+        "batch_id": batch_text(batch_id),
         "merkle_root": anchor.merkle_root.hex(),
         "status": status,
         "job_id": job_id(batch_id),
@@ -129,7 +129,7 @@ def batch_in(request: web.Request, name: str) -> bytes:
 
 def unknown_anchor(batch_id: bytes) -> Problem:
     """Build the error for a batch that has no anchor."""
-    return Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
+    return Problem(404, "unknown-anchor", f"There is no anchor of batch {batch_text(batch_id)}.")
 
 
 @operation("GET /v1/anchor/{batch_id}", "read", "anchors", responses.AnchorResponse, BATCH_PATH, problems=(404, 503))
@@ -199,7 +199,8 @@ def _retried(batch_id: bytes) -> Json[responses.AnchorRetried]:
 async def listing(request: web.Request) -> Json[responses.AnchorPage]:
     """List anchors in pages, newest first. Anchors that are not on the chain come before final anchors.
 
-    Each final anchor is checked against its block.
+    Each final anchor is checked against its block. An anchor that becomes final between two requests can appear on
+    two pages: keep the last entry of each `batch_id`.
     """
     gateway = request.app[GATEWAY]
     status = request.query.get("status")

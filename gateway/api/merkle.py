@@ -21,12 +21,11 @@ from gateway.messages.requests import (
     Hash,
     Size,
     parse_batch_id,
-    show_batch_id,
 )
 from gateway.messages.responses import AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
-from light.checking.identifiers import parse_hash
+from light.checking.identifiers import batch_text, parse_hash
 from light.checking.product import explain_mismatch, steps_for
 from light.checking.receipt import InvalidReceipt, Receipt, parse
 from light.checking.receipt_check import verify_receipt
@@ -296,9 +295,9 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
         on_chain = await _final_anchor(gateway, batch_id)
         leave_slot()
         if on_chain is None or not isinstance(on_chain.record, Anchor):
-            raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
+            raise InvalidProof(f"there is no anchor of batch {batch_text(batch_id)}")
         number = on_chain.location.block_number
-        words = f"the anchor of batch {show_batch_id(batch_id)}, final in block {number}"
+        words = f"the anchor of batch {batch_text(batch_id)}, final in block {number}"
         place: AnchorPlace = {"block_number": number, "transaction_id": "0x" + on_chain.location.transaction_hash.hex()}
         found.append(_Anchored(on_chain.record, words, place))
     return found
@@ -316,7 +315,7 @@ async def _final_anchor(gateway: Gateway, batch_id: bytes) -> ChainRecord | None
     if gateway.anchors.status(known) == "failed":  # another gateway may have succeeded
         return await gateway.chain.find_anchor(batch_id, Consistency.FRESH)
     raise InvalidProof(
-        f"the anchor of batch {show_batch_id(batch_id)} is still pending, so the proof cannot be checked yet: "
+        f"the anchor of batch {batch_text(batch_id)} is still pending, so the proof cannot be checked yet: "
         "ask again later"
     )
 

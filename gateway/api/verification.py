@@ -21,13 +21,13 @@ from gateway.api.common import (
 from gateway.api.operations import Admission, Parameter, Reply, election_in, in_path, in_query, operation
 from gateway.messages import responses
 from gateway.messages.problems import Problem
-from gateway.messages.requests import VerifyChainBody, show_batch_id
+from gateway.messages.requests import VerifyChainBody
 from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from gateway.votes.results import questions_view
 from gateway.votes.views import confirmations
-from light.checking.identifiers import HASH_PATTERN, show_election_id
+from light.checking.identifiers import HASH_PATTERN, batch_text, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
 from light.reading.recount import Audit, Busy, TooLarge, WholeChain
@@ -153,7 +153,7 @@ async def verify_anchor(request: web.Request) -> Json[responses.BatchVerificatio
     on_chain = await gateway.anchors.find(batch_id)
     if on_chain is None:
         why = "According to a quorum of validators, this batch has no anchor."
-        return respond({"batch_id": show_batch_id(batch_id), "status": "unknown", "valid": False, "reason": why})
+        return respond({"batch_id": batch_text(batch_id), "status": "unknown", "valid": False, "reason": why})
     if isinstance(on_chain, Entry):
         return respond(_not_in_a_block(gateway.anchors.view(on_chain)))
     receipt = await request.app[LOGS].receipt(on_chain)  # raises if any part of the receipt is invalid

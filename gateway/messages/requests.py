@@ -62,7 +62,6 @@ from light.checking.identifiers import (
     parse_election_id,
     parse_hash,
     parse_uuid,
-    uuid_text,
     whole_number,
 )
 from light.checking.records import UNSPECIFIED
@@ -167,11 +166,6 @@ def _whole_marks(answer: dict[Any, Any]) -> dict[str, int]:
 def parse_batch_id(text: str) -> bytes:
     """Parse a UUID into a batch id: the UUID's 16 bytes, followed by 16 zero bytes. Raises ValueError."""
     return parse_uuid(text) + _ZEROS
-
-
-def show_batch_id(batch_id: bytes) -> str:
-    """Format a batch id as a UUID string."""
-    return uuid_text(batch_id[:16].hex())
 
 
 _IdText = Annotated[str, Field(min_length=1, max_length=ID_BYTES_MAX), _fits(ID_BYTES_MAX)]

@@ -755,7 +755,7 @@ class AnchorResponse(Response):
 
     anchor_id: Uuid
     id: Uuid
-    batch_id: BatchId
+    batch_id: Annotated[BatchId, Field(description="a UUID; or 0x and 64 hex digits, from a direct transaction")]
     merkle_root: MerkleRoot
     product_count: Annotated[int, Field(examples=[250])]
     status: Annotated[AnchorStatus, Field(examples=["completed"])]

@@ -3,8 +3,9 @@
 import re
 import unicodedata
 from functools import lru_cache
-from hashlib import sha1
+from hashlib import sha1, sha256
 from typing import Any
+from uuid import UUID
 
 from chain import hexes
 
@@ -119,17 +120,19 @@ def batch_text(batch_id: bytes) -> str:
 @lru_cache(ID_CACHE_SIZE)
 def anchor_id(batch_id: bytes) -> str:
     """Derive an anchor's id from its batch id, so that every gateway reports the same id."""
+    if any(batch_id[16:]):  # no UUID: only a direct transaction can anchor such a batch
+        return str(UUID(bytes=sha256(batch_id).digest()[:16], version=5))
     return _uuid5(batch_id[:16], b"psephos:anchor")
 
 
 @lru_cache(ID_CACHE_SIZE)
 def job_id(batch_id: bytes) -> str:
     """The id of the job that anchors the batch. Each batch has one job."""
-    return _uuid5(batch_id[:16], b"psephos:job")
+    return _uuid5(batch_id if any(batch_id[16:]) else batch_id[:16], b"psephos:job")
 
 
 def _uuid5(namespace: bytes, name: bytes) -> str:
-    """The text of a UUIDv5 (RFC 9562, 5.5). `namespace` has the 16 bytes of a UUID.
+    """The text of a UUIDv5 (RFC 9562, 5.5). `namespace` has the 16 bytes of a UUID, or a whole batch id.
 
     Computed without the `uuid` module, whose objects would cost a gateway 20 µs for each anchor.
     """

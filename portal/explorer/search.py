@@ -102,7 +102,9 @@ async def _batch(gateway: Gateway, batch_id: bytes) -> AsyncIterator[Hit]:
     on_chain = await gateway.chain.find_anchor(batch_id, Consistency.BEST_EFFORT)
     if on_chain is not None and isinstance(on_chain.record, Anchor):
         name = batch_text(batch_id)
-        yield _hit("batch", f"/anchors/{name}", f"Batch {name}")
+        # Only a batch whose id is a UUID has a page of its own.
+        path = f"/tx/0x{on_chain.location.transaction_hash.hex()}" if any(batch_id[16:]) else f"/anchors/{name}"
+        yield _hit("batch", path, f"Batch {name}")
 
 
 async def _serves(gateway: Gateway, caller: ApiKeyConfig | None, id_: int) -> bool:

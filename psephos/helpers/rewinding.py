@@ -19,11 +19,11 @@ from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
 from gateway.elections.calls import CallKind, election_of
 from gateway.elections.known_loss import recovered_height
-from gateway.messages.requests import show_batch_id
 from gateway.outbox.disk import lock_folder
 from gateway.outbox.format import Accepted
 from gateway.outbox.marks import LossMark
 from gateway.outbox.rewinding import StoppedJournal
+from light.checking.identifiers import batch_text
 from light.following.agreed import AgreedChain, Loss
 from light.following.overrides import load_overrides
 from light.following.pool import ValidatorNode
@@ -230,7 +230,7 @@ def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float
             ids.append("0x" + ballot.record_id.hex())
             elections.add(ballot.election)
         elif record.kind == AnchorKind.name:
-            ids.append(show_batch_id(record.key))
+            ids.append(batch_text(record.key))
         elif not _is_delivered(record):
             calls += 1
     return RewindResult(loss, ids, calls, sorted(elections), missing)

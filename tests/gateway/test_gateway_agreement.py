@@ -26,7 +26,7 @@ from chain.contracts.elections import storage
 from chain.election.question import marks_of
 from gateway.api.operations import Operation
 from gateway.elections.contents import voter_key
-from gateway.messages.requests import show_batch_id
+from light.checking.identifiers import batch_text
 from light.checking.records import Ballot
 from light.reading.contents import read_anchored, read_cast
 from light.reading.definitions import ProvenElection
@@ -284,7 +284,7 @@ class Blocks:
             for transaction, receipt in zip(block.transactions, chain.receipts(block.header.number) or (), strict=True):
                 self.transactions.append("0x" + transaction.hash.hex())
                 for one in read_anchored(receipt):
-                    batch = show_batch_id(one.batch_id)
+                    batch = batch_text(one.batch_id)
                     self.anchors[batch] = AnchorRequest(batch, one.merkle_root.hex(), one.leaf_count)
                 cast = read_cast(transaction, receipt, block.header.timestamp)
                 for index, ballot in cast.accepted() if cast else ():

@@ -148,3 +148,13 @@ def test_page_of_a_batch_shows_the_chains_anchor_in_place_of_one_that_waited(
     expect(page.get_by_text("was sent here and refused")).to_contain_text("bbbb")
     expect(page.locator("#facts")).to_contain_text("aaaa")
     expect(page.get_by_text("77 of polygon")).to_be_visible()
+
+
+def test_the_list_shows_a_batch_whose_id_is_no_uuid_without_a_link(network: Cluster, open_page: OpenPage) -> None:
+    batch = "0x" + "ab" * 32
+    anchor = {"batch_id": batch, "status": "completed", "product_count": 3, "anchored_at": "2020-01-01T00:00:00Z"}
+    page = open_page(network.gateway_url, viewport=PHONE)
+    page.route("**/v1/anchors?*", lambda route: route.fulfill(json={"anchors": [anchor], "next_cursor": None}))
+    page.goto(f"{network.gateway_url}/anchors")
+    expect(page.get_by_text(batch)).to_be_visible()
+    expect(page.get_by_role("link", name=batch)).to_have_count(0)

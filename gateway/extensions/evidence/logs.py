@@ -16,11 +16,11 @@ from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import chosen_marks
 from gateway.messages import responses
 from gateway.messages.problems import Invalid, Problem, key_mismatch
-from gateway.messages.requests import VoteBody, VoteRequest, read_vote, show_batch_id
+from gateway.messages.requests import VoteBody, VoteRequest, read_vote
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from gateway.votes.views import may_name_transaction, own_ballot, record_ids_of
-from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
+from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, batch_text, show_election_id
 from light.checking.receipt import Receipt, head_document, receipt_document
 from light.checking.records import Ballot
 from light.following.pool import StatePruned
@@ -253,7 +253,7 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | responses.Rec
     checkpoint = _checkpoint(request)
     on_chain = await gateway.anchors.find(batch_id)
     if isinstance(on_chain, Entry) and on_chain.refusal is None:
-        return _pending({"status": "pending", "batch_id": show_batch_id(batch_id)})
+        return _pending({"status": "pending", "batch_id": batch_text(batch_id)})
     if isinstance(on_chain, Entry):  # it was refused here, but another gateway may have anchored the batch
         on_chain = await gateway.chain.find_anchor(batch_id, Consistency.FRESH)
     if on_chain is None:

@@ -19,10 +19,11 @@ let isPaged = false
 function row(one) {
   const [tone, word] = STATES[one.status]
   const time = one.anchored_at ?? one.created_at
+  const hasPage = !one.batch_id.startsWith('0x') // a direct transaction can anchor an id that is no UUID
   return h(
     'tr',
     {},
-    h('td', {}, link(`/anchors/${one.batch_id}`, one.batch_id)),
+    h('td', {}, hasPage ? link(`/anchors/${one.batch_id}`, one.batch_id) : h('code', {}, one.batch_id)),
     h('td', { class: 'number' }, count(one.product_count), h('span', { class: 'narrow' }, ' products')),
     h('td', {}, h('span', { class: `tag ${tone}` }, word)),
     h('td', { class: 'number' }, time && moment(Date.parse(time) / 1000)),

@@ -2,16 +2,18 @@
 
 import uuid
 from collections.abc import Callable
+from hashlib import sha1, sha256
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chain.contracts.addresses import ANCHORS
 from gateway.anchors import service as anchors
 from gateway.config import CallbacksConfig
-from gateway.messages.requests import parse_batch_id, show_batch_id
-from light.checking.identifiers import anchor_id, job_id
+from gateway.messages.requests import parse_batch_id
+from light.checking.identifiers import anchor_id, batch_text, job_id
 from light.checking.records import Anchor, anchor_call
 from tests.support.gateway.network import Network, until
 from tests.support.node.lone_node import ADDRESSES, GATEWAY_KEY
@@ -34,7 +36,7 @@ def test_anchor_and_job_ids_match_uuid5(batch: uuid.UUID) -> None:
 def test_batch_id_is_parsed_in_every_uuid_spelling(batch: uuid.UUID, written: Callable[[uuid.UUID], str]) -> None:
     text = written(batch)
     assert parse_batch_id(text) == batch.bytes + bytes(16)
-    assert show_batch_id(parse_batch_id(text)) == str(batch)
+    assert batch_text(parse_batch_id(text)) == str(batch)
 
 
 @pytest.mark.parametrize(
@@ -172,3 +174,21 @@ async def test_an_anchor_is_found_by_its_own_id_after_a_restart_too(network: Net
         shown = (await api.get(f"/v1/anchor/{anchor_id}")).json()
         assert shown["batch_id"] == str(BATCH)
         assert shown["status"] in ("pending", "processing")
+
+
+async def test_a_batch_that_only_begins_with_a_uuid_shares_no_id_with_it(network: Network) -> None:
+    twin = BATCH.bytes + bytes(15) + b"\1"
+    for batch_id, root in ((BATCH.bytes + bytes(16), b"\xaa"), (twin, b"\xbb")):
+        sent = network.node.sign(GATEWAY_KEY, ANCHORS, anchor_call(Anchor(batch_id, root * 32, 3, "")))
+        network.node.include(sent)
+    async with network.gateway() as (_, api):
+        false, true = (await api.get("/v1/anchors")).json()["anchors"]
+        assert (true["batch_id"], false["batch_id"]) == (str(BATCH), "0x" + twin.hex())
+        assert false["id"] == false["anchor_id"] == str(uuid.UUID(bytes=sha256(twin).digest()[:16], version=5))
+        assert false["job_id"] == str(uuid.UUID(bytes=sha1(twin + b"psephos:job").digest()[:16], version=5))
+        assert (await api.get(f"/v1/anchor/{BATCH}")).json()["merkle_root"] == "aa" * 32
+        assert (await api.get(f"/v1/anchor/{false['batch_id']}")).status_code == 422
+        by_transaction = await api.get(f"/v1/verify/transaction/0x{sent.hash.hex()}")
+        assert by_transaction.is_success
+        assert str(BATCH) not in by_transaction.text
+        assert f"/tx/0x{sent.hash.hex()}" in (await api.get("/api/search", q=false["batch_id"])).text
