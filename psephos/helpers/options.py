@@ -4,6 +4,7 @@ import argparse
 from pathlib import Path
 
 from serving.text.shell import shell_word
+from serving.text.urls import without_password
 
 
 def add_data_dir(parser: argparse.ArgumentParser) -> None:
@@ -18,7 +19,8 @@ def same_network(options: argparse.Namespace) -> str:
     words = ""
     for name in ("data_dir", "gateway", "rpc", "api_key_file"):
         if (value := getattr(options, name, None)) and value != Path("data"):
-            words += f" --{name.replace('_', '-')} {shell_word(value)}"
+            shown = without_password(value) if name in ("gateway", "rpc") else value
+            words += f" --{name.replace('_', '-')} {shell_word(shown)}"
     return words
 
 
