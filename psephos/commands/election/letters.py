@@ -8,6 +8,8 @@ from email.utils import formatdate, make_msgid
 from hashlib import sha256
 from typing import Any, NamedTuple
 
+import idna
+
 from gateway.messages.texts import our_texts
 from psephos.commands.election.times import date_text
 from serving.text.terminal import printable
@@ -67,7 +69,15 @@ def address_of(text: str) -> Address:
     name, plain = named.groups() if named else ("", text)
     if not (found := _ADDRESS.fullmatch(plain)):
         raise ValueError("expected one address, like ann@example.org")
-    return Address(_header(name.strip(' "')), found[1], found[2].encode("idna").decode())
+    return Address(_header(name.strip(' "')), found[1], ascii_domain(found[2]))
+
+
+def ascii_domain(domain: str) -> str:
+    """A domain as DNS spells it (IDNA 2008). Raises ValueError.
+
+    Python's own codec follows IDNA 2003, which turns straße.example into strasse.example: somebody else's domain.
+    """
+    return domain if domain.isascii() else idna.encode(domain, uts46=True).decode()
 
 
 def _header(text: str) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from chain.errors import CommandError, as_command_error
+from psephos.commands.election.letters import ascii_domain
 from serving.http.hosts import is_loopback
 from serving.text.encoding import as_utf8
 
@@ -44,7 +45,7 @@ class MailServer:
         try:
             parts = urlsplit(url)
             default = _PORTS[parts.scheme]
-            self._host = parts.hostname or ""
+            self._host = ascii_domain(parts.hostname or "")
             self._port = parts.port or default
         except (KeyError, ValueError):
             raise CommandError(expected) from None
