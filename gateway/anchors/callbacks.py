@@ -15,7 +15,7 @@ from chain.errors import describe
 from gateway.anchors import callback_files as files
 from gateway.anchors.callback_files import Callback, Ended
 from gateway.config import CallbacksConfig
-from gateway.messages.problems import Conflict, Forbidden, Invalid, Problem, Unavailable
+from gateway.messages.problems import Conflict, Forbidden, Problem, Unavailable, not_valid
 from gateway.messages.responses import CallbackResponse
 from gateway.outbox.entry import require_responsive_disk
 from light.checking.identifiers import batch_text
@@ -25,7 +25,7 @@ from serving.monitoring.warnings import WriteTimer
 from serving.network.authorities import HTTPS
 from serving.network.endpoint import Endpoint
 from serving.process.tasks import BackgroundTasks, in_thread
-from serving.text.urls import describe_status
+from serving.text.urls import describe_status, without_password
 
 if TYPE_CHECKING:
     import httpx
@@ -90,7 +90,7 @@ class Callbacks:
             try:
                 self.check(callback.url)
             except Problem:
-                await self._give_up(callback, "its host is no longer in `callbacks.hosts`")
+                await self._give_up(callback, "its URL is not valid, or its host is no longer in `callbacks.hosts`")
             else:
                 self._schedule(callback, HOLD_S)
 
@@ -103,12 +103,18 @@ class Callbacks:
             await self._http.aclose()
 
     def check(self, url: str) -> None:
-        """Raise Forbidden unless a callback may go to this URL."""
+        """Raise Invalid if this URL cannot be called, or Forbidden if a callback may not go there."""
+        import httpx
+
         try:
             parts = urlsplit(url)
             port = parts.port or _PORTS.get(parts.scheme, 0)
-        except ValueError:
-            raise Invalid("not-valid", "callback_url is not a valid URL.") from None
+            # `urlsplit` skips leading spaces and some control characters. httpx, which makes the call, does not.
+            is_valid = httpx.URL(url).scheme == parts.scheme
+        except (ValueError, httpx.InvalidURL):
+            is_valid = False
+        if not is_valid:
+            raise not_valid("callback_url", without_password(url), "a URL without spaces or control characters")
         host = (parts.hostname or "").lower()
         usual = port == _PORTS.get(parts.scheme)
         plain = not (parts.username or parts.password or parts.fragment) and len(url) <= URL_BYTES_MAX

@@ -424,3 +424,16 @@ async def test_a_callback_without_a_name_is_replaced_as_before(network: Network,
     async with network.gateway(callbacks=config, api_keys=named_keys("factory")) as (_, api):
         await api.post("/v1/anchor", body(batch, backend.url), Authorization="Bearer factory")
         await until(lambda: backend.told, "the new URL is called", 20)
+
+
+async def test_a_url_that_cannot_be_called_is_refused(network: Network) -> None:
+    urls = [f"{before}http://allowed.test/" for before in " \t\0"]
+    urls += [f"http://allowed.test/{after}" for after in "\n\r\x7f"]
+    async with network.gateway(callbacks=settings(network, "allowed.test")) as (gateway, api):
+        for url in (*urls, "ht\ttp://allowed.test/", "http://allowed\n.test/", " http://ann:secret@allowed.test/"):
+            response = await api.post("/v1/anchor", body(uuid.uuid4(), url))
+            assert response.status_code == 422, url
+            assert "callback_url" in response.json()["detail"]
+            assert "secret" not in response.text
+        assert gateway.outbox.pending_count == 0
+        gateway.callbacks.check("HTTP://allowed.test/grüne Kanne")  # httpx escapes this path
