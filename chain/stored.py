@@ -101,7 +101,7 @@ def has_event_logs(cut: bytes) -> bool:
 def count_event_logs(cut: bytes) -> int:
     """The number of a cut's event logs, without decoding them."""
     encoded = cut[_bloom_at(cut) :]
-    return 0 if encoded == _NO_LOGS else rlp.count_items(encoded)
+    return 0 if encoded == _NO_LOGS else len(rlp.split_list(encoded))
 
 
 def read_event_logs(cut: bytes) -> tuple[EventLog, ...]:

@@ -61,17 +61,18 @@ def decode(data: bytes, *, items_max: int = 1 << 20) -> Decoded:
     return item
 
 
-def count_items(data: bytes) -> int:
-    """The number of items in an encoded list, without decoding them. Raises RlpError if a length is wrong."""
+def split_list(data: bytes) -> list[bytes]:
+    """The items of an encoded list, each still encoded. Raises RlpError if a length is wrong."""
     if data[:1] < b"\xc0":
         raise RlpError("expected a list")
     at, end = _payload(data, 0, len(data), data[0] - 0xC0)
-    count = 0
+    items = []
     while at < end:
         first = data[at]
-        at = at + 1 if first < 0x80 else _payload(data, at, end, first - (0xC0 if first >= 0xC0 else 0x80))[1]
-        count += 1
-    return count
+        after = at + 1 if first < 0x80 else _payload(data, at, end, first - (0xC0 if first >= 0xC0 else 0x80))[1]
+        items.append(data[at:after])
+        at = after
+    return items
 
 
 def _prefix(length: int, offset: int) -> bytes:

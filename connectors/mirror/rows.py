@@ -14,7 +14,7 @@ from chain.contracts.elections.lifecycle import version_created
 from chain.contracts.elections.storage import parse_paper
 from chain.election.definition import Definition
 from chain.receipt import TransactionReceipt, decode_receipt
-from chain.transaction import Transaction, decode_transaction
+from chain.transaction import Transaction
 from light.checking.identifiers import anchor_id
 from light.checking.proofs import FinalBlock
 from light.checking.publication import Published, network_name
@@ -116,8 +116,8 @@ class Rows:
             )
         )
         gas_before = 0
-        for position, (raw, encoded) in enumerate(zip(block.transactions, block.receipts, strict=True)):
-            transaction = decode_transaction(raw)
+        for position, encoded in enumerate(block.receipts):
+            transaction = block.transaction_at(position)
             receipt = decode_receipt(encoded, is_certified=True)
             gas_used = receipt.cumulative_gas_used - gas_before
             gas_before = receipt.cumulative_gas_used

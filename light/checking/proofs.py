@@ -44,13 +44,27 @@ class FinalBlock:
         return next((at for at in range(len(self.transactions)) if self._hash_at(at) == transaction_hash), None)
 
     def transaction_at(self, position: int) -> Transaction:
-        """Decode a transaction. Its hash, which is most of the work for a large one, is computed only once."""
-        return decode_transaction(self.transactions[position], self._hash_at(position))
+        """Decode a transaction, except for its access list: anybody can send one that takes 0.1 s to decode.
+
+        So `access_list` is empty, and `intrinsic_gas` omits its cost. The hash is computed only once.
+        """
+        raw = self.transactions[position]
+        transaction = decode_transaction(_without_access_list(raw), self._hash_at(position))
+        transaction.raw = raw  # the sender has signed these bytes
+        return transaction
 
     def _hash_at(self, position: int) -> bytes:
         if position not in self._hashes:
             self._hashes[position] = keccak256(self.transactions[position])
         return self._hashes[position]
+
+
+def _without_access_list(raw: bytes) -> bytes:
+    if raw[0] not in (1, 2):  # only these types have one
+        return raw
+    fields = rlp.split_list(raw[1:])
+    fields[-4] = rlp.encode([])  # the three fields of the signature follow
+    return raw[:1] + rlp.encode_list(fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,8 +112,8 @@ def check_validators(header: Header, validators: Sequence[bytes]) -> None:
 
 def receipt_at(block: FinalBlock, index: int) -> tuple[TransactionReceipt, int]:
     """The receipt of a checked block's transaction, and the gas that this transaction alone used."""
-    receipt = decode_receipt(block.receipts[index])
-    before = decode_receipt(block.receipts[index - 1]).cumulative_gas_used if index else 0
+    receipt = decode_receipt(block.receipts[index], is_certified=True)
+    before = decode_receipt(block.receipts[index - 1], is_certified=True).cumulative_gas_used if index else 0
     return receipt, receipt.cumulative_gas_used - before
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import NamedTuple
 
 from chain.contracts import anchors
@@ -262,13 +263,14 @@ def ballots_of(to: bytes, calldata: bytes, timestamp: int) -> list[Ballot]:
     """Decode the ballots of a `cast` or `castBatch` call, in order.
 
     `timestamp` is the time of the call's block, in Unix seconds: a ballot of `cast` has no time of its own.
-    Returns [] if the call is to another function, or if its calldata is malformed.
+    Returns [] if the call is to another function, or if its calldata is malformed or has too many ballots.
     """
     election = int.from_bytes(calldata[4:36], "big")
     try:
         if to == ELECTIONS and calldata[:4] == CAST_BATCH:
             begin, end = ELECTIONS_ABI.tail_bytes(calldata, 2)
-            return list(unpack_ballots(election, calldata[begin:end]))
+            ballots = list(islice(unpack_ballots(election, calldata[begin:end]), records.RECORDS_MAX + 1))
+            return ballots if len(ballots) <= records.RECORDS_MAX else []
         if to == ELECTIONS and calldata[:4] == _CAST:
             return list(unpack_ballots(election, records.single_record(calldata, 1000 * timestamp % (1 << 48))))
     except (Revert, MalformedRecord):  # malformed calldata: the contract rejected it, so no ballots were cast
