@@ -43,7 +43,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Shows the state, address and height of each process, and below them what to fix, and how. --data-dir may "
         "also be the folder that `psephos genesis` wrote, or one process's own folder. Exit code 0: a quorum of the "
-        "validators is ready; 1: there is no quorum, so no block can become final, or nobody can tell."
+        "validators is ready; 1: there is no quorum, so no block can become final, or nobody can tell; "
+        "also 1 if a gateway is at level 5, where it cannot store records."
     )
     add_target(parser)
     parser.add_argument(
@@ -70,6 +71,10 @@ class Report:
     advice: tuple[str, ...] = ()
     faults: tuple[LinkFault, ...] = ()
     summary: Text | str = ""
+
+    def exit_code(self) -> int:
+        """0 if there is a quorum, and no gateway says that it cannot store records. Otherwise 1."""
+        return 0 if self.has_quorum and all(told.level != 5 for told in self.health.values()) else 1
 
     def notes(self) -> list[Text]:
         """The lines below the table."""
@@ -108,7 +113,7 @@ def run(options: argparse.Namespace) -> int:
         console.print(view.status_table(_brief(report.rows), folder if table else None))
         if notes := report.notes():
             console.print("", *notes, sep="\n", soft_wrap=True)
-    return 0 if report.has_quorum else 1
+    return report.exit_code()
 
 
 def _open(options: argparse.Namespace) -> tuple[Path, NetworkLayout, Control | None, list[Process]]:
@@ -173,20 +178,20 @@ def _look_around(network: NetworkLayout, own: list[Process], prober: Prober) -> 
 def _watch(look: Callable[[], Report], heading: str, console: Console, interval_s: float) -> int:
     """Redraw the table until Ctrl-C; the last table stays on the screen."""
     pace = GrowthRate()
-    has_quorum = None
+    exit_code = 1
     hint = Text("Ctrl-C to leave; --once shows where each process is", style="dim")
     try:
         with Live(console=console, auto_refresh=False) as live:
             while True:
                 began_s = time.monotonic()
                 report = look()
-                has_quorum = report.has_quorum
+                exit_code = report.exit_code()
                 pace.note(report.health, began_s)
                 table = live_table(_brief(report.rows), pace)
                 live.update(Group(Text(heading), report.summary, "", table, "", *report.notes(), hint), refresh=True)
                 time.sleep(max(0.0, began_s + interval_s - time.monotonic()))
     except KeyboardInterrupt:
-        return 0 if has_quorum else 1
+        return exit_code
 
 
 class GrowthRate:

@@ -11,7 +11,7 @@ from cluster.creation import create
 from cluster.network import Ports, local_network
 from cluster.probe import Health
 from psephos.cli import main
-from psephos.commands.status import GrowthRate, live_table
+from psephos.commands.status import GrowthRate, Report, live_table
 
 
 @pytest.fixture
@@ -103,3 +103,12 @@ def test_redirected_status_does_not_wrap_rows(
     lines = capsys.readouterr().out.splitlines()
     for process in ("validator-1", "validator-3", "gateway"):
         assert sum(f"logs/{process}.log" in line and line.startswith(process) for line in lines) == 1
+
+
+@pytest.mark.parametrize(("level", "code"), [(4, 0), (5, 1)])
+def test_it_fails_if_a_gateway_cannot_store_records(
+    data_dir: Path, monkeypatch: pytest.MonkeyPatch, level: int, code: int
+) -> None:
+    report = Report([], {"gateway": Health(level=1), "gateway-2": Health(level=level)}, True, [])
+    monkeypatch.setattr("psephos.commands.status._look_here", lambda *_: report)
+    assert main(["status", "--json", "--data-dir", str(data_dir)]) == code
