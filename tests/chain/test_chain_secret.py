@@ -285,6 +285,20 @@ def test_any_changed_byte_of_a_key_is_refused(data: st.DataObject) -> None:
         read_trustees(changed_text(data, text))
 
 
+@pytest.mark.parametrize(
+    ("field", "name"),
+    [("certs", "certificate"), ("coefexps", "polynomial"), ("signatures", "consent"), ("verification_keys", "key")],
+)
+def test_each_message_needs_its_own_trustees_signature(field: str, name: str) -> None:
+    secrets, certificates, dealings = rounds(3, 2, seed=1)
+    confirmed = [ceremony.confirm(one, ceremony.receive(one, dealings), certificates, draws(3)) for one in secrets]
+    text = ceremony.trustees_text(certificates, [dealing.points for dealing in dealings], confirmed)
+    ((_, document),) = json.loads(text)
+    first, second, _ = (message.get("signature", message)["response"] for message in document[field])
+    with pytest.raises(InvalidTrustees, match=f"the signature of trustee 2's {name} is invalid"):
+        read_trustees(text.replace(second, first))
+
+
 def test_renamed_signature_field_is_not_accepted_as_an_older_format() -> None:
     secrets, certificates, dealings = rounds(3, 2, seed=1)
     shares = [ceremony.receive(one, dealings) for one in secrets]
