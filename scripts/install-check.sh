@@ -62,7 +62,7 @@ make_up() {
     fi
     make -s -C "$clone" up PYTHON="$python" ARGS="--detach $(ports)" > "$work/up.log" 2>&1 ||
         { cat "$work/up.log"; exit 1; }
-    if grep 'pip takes over' "$work/up.log"; then cat "$clone/.venv/install.log"; exit 1; fi
+    if grep 'pip takes over' "$work/up.log" || (($? != 1)); then cat "$clone/.venv/install.log"; exit 1; fi
 }
 
 # package_up RESOLUTION

@@ -6,10 +6,11 @@ set -euo pipefail
 : "${GATEWAYS?expected the hosts of the gateways, like \"host-5 host-6\", in /etc/psephos/backup.env}"
 : "${KEEP:=7}" "${FILES_MIB:=16}" "${ARCHIVES:=/var/backups/psephos}" "${METRICS:=/var/lib/prometheus/node-exporter}"
 RESERVE_KIB=1048576 # with less free space, a node refuses outsiders' transactions
-CHAIN_MEMBER='^[-d](\S+ +){5}backups/latest/(backup\.json|chain(/\w[\w.-]*)*/?)$' # a line of `tar -tv`
+# A line of `tar -tv`: the mode, owner, size, date, time and name.
+CHAIN_MEMBER='^[-d](\S+ +){3}\d+-\d\d-\d\d \S+ backups/latest/(backup\.json|chain(/\w[\w.-]*)*/?)$'
 # Reads paths, and prints links in them that leave their process's folder, such as validator/node.key -> /etc/shadow.
 FIND_LEAVING_LINKS='while read -r path; do find -L "$path" -xtype l \
-    -exec sh -c "realpath -m --relative-base=\"\$0\" \"\$1\" | grep -q ^/" "${path%%/*}" {} \; -print -quit; done'
+    ! -exec sh -c "realpath -m --relative-base=\"\$0\" \"\$1\" | grep -qzv ^/" "${path%%/*}" {} \; -print -quit; done'
 
 # Passes on a text that may come from a host. With escape codes, the host could hide the errors on a terminal.
 tell() { LC_ALL=C.UTF-8 sed 's/[[:cntrl:]]/ /g' >&2; }
@@ -22,8 +23,10 @@ too_large() {
 
 # at_most HOST KIB: passes on what a host has sent, and fails if there is more.
 at_most() {
-    head -c "$2K"
-    (($(head -c 1 | wc -c) == 0)) || too_large "$@"
+    local more
+    head -c "$2K" || fail "what $1 has sent cannot be passed on: it is damaged, or $PWD is full"
+    more=$(head -c 1 | wc -c) || fail "what $1 has sent cannot be measured"
+    ((more == 0)) || too_large "$@"
 }
 
 # on HOST COMMAND [TIME_LIMIT KIB]. A host with a hung disk still answers ssh, and must not hold up the others.
@@ -50,6 +53,8 @@ check_archive() {
     }
     if grep -m 1 -vP "$4" .incoming/list >&2; then
         fail "$1 has sent the link or file above, which is not part of $5. Check that host for a break-in"
+    elif (($? != 1)); then # only 1 means that grep has read all lines, and found none
+        fail "the names in the archive from $1 cannot be checked. Check that host for a break-in"
     fi
     awk -v most="$3" '{ sum += $3 } END { exit sum > 1024 * most }' .incoming/list || too_large "$1" "$3" # sparse files
 }
@@ -99,7 +104,7 @@ by_age() {
 
 # save_chain HOST: replaces that host's copy, and no other.
 save_chain() {
-    local needed_kib free_kib room_kib most_kib listed found height last_height copy=chains/$1.tgz
+    local needed_kib free_kib room_kib most_kib listed found height last_height=0 copy=chains/$1.tgz
     needed_kib=$(on "$1" 'du -sk validator/chain/ || true' | grep -oE '^[0-9]+') # files may vanish while du counts
     needed_kib=$((needed_kib + RESERVE_KIB))
     free_kib=$(on "$1" 'df -k --output=avail .' | tail -n 1 | tr -cd 0-9)
@@ -117,7 +122,10 @@ save_chain() {
     found=$(tar -xzf .incoming/chain -C .incoming --to-command=sha256sum backups/latest/chain | cut -c -64 | sort)
     [ "$found" = "$listed" ] || fail "the chain from $1 does not match its checksums"
     height=$(values_of height < .incoming/manifest | sed -n 1p)
-    last_height=$(manifest 2> /dev/null < "$copy" | values_of height | sed -n 1p) || last_height=0
+    if [ -e "$copy" ]; then
+        last_height=$(manifest < "$copy" | values_of height | sed -n 1p) ||
+            fail "the height of $PWD/$copy cannot be read. If that copy is damaged, move it away"
+    fi
     [ "$height" -ge "$last_height" ] || fail "$1 has only $height blocks, but $PWD/$copy has $last_height"
     ln .incoming/chain .incoming/latest
     store .incoming/chain "$copy"
@@ -144,6 +152,7 @@ for host in $GATEWAYS; do
     attempt save_files "$host" gateway validator gateway.toml master.secret
     ((status == 0)) || missing+=("$host")
 done
+status=1 # until a chain is saved
 for host in $(by_age); do
     attempt save_chain "$host"
     if ((status == 0)); then break; fi

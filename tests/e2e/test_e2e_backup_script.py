@@ -240,3 +240,38 @@ def test_a_host_cannot_write_escape_codes_on_the_terminal(host: Path, tmp_path: 
     (host / "validator/\x1b[8m.key").symlink_to("/etc/passwd")
     told = back_up(tmp_path, 1, **ONLY_A, SEND=r"printf '\033[2Jforged' >&2; false")
     assert ("leaves its folder" in told, "forged" in told, "\x1b" in told) == (True, True, False)
+
+
+@pytest.mark.parametrize(
+    ("name", "mtime"),
+    [
+        pytest.param("backups/latest/chain" + "/a" * 3_000_000 + "/../x", 0, id="grep gives up"),
+        pytest.param("validator/x backups/latest/chain/a", 1 << 60, id="tar prints no date"),
+    ],
+)
+def test_no_foreign_name_slips_through(host: Path, tmp_path: Path, name: str, mtime: int) -> None:
+    extra = tarfile.TarInfo(name)
+    extra.type = tarfile.DIRTYPE
+    extra.mtime = mtime
+    offer_chain(host, 5, extra=extra)
+    assert "break-in" in back_up(tmp_path, 0, VALIDATORS="a b", GATEWAYS="")
+    assert [path.name for path in tmp_path.glob("saved/chains/*")] == ["b.tgz"]
+
+
+@pytest.mark.parametrize(
+    ("tool", "condition", "cause"),
+    [
+        ("grep", "$* == *-vP*", "cannot be checked"),
+        ("head", "/proc/$$/fd/1 -ef .incoming/list", "cannot be passed on"),  # as on a full disk
+        ("head", "$* == '-c 1'", "cannot be measured"),
+        ("realpath", "$* == *link.key", "leaves its folder"),
+        ("sort", "$1 == -sn", "NOT saved: chain"),
+        ("tar", "/proc/$$/fd/0 -ef chains/a.tgz", "a.tgz cannot be read"),
+    ],
+)
+def test_a_checks_error_is_no_pass(host: Path, tmp_path: Path, tool: str, condition: str, cause: str) -> None:
+    (host / "validator/link.key").symlink_to("node.key")
+    back_up(tmp_path, 0, **ONLY_A)
+    failing = f'if [[ {condition} ]]; then command -p {tool} "$@" > /dev/null; exit 2; fi'
+    install(tmp_path / tool, f'#!/bin/bash\n{failing}\ncommand -p {tool} "$@"\n')
+    assert cause in back_up(tmp_path, 1, **ONLY_A)

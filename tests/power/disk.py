@@ -43,4 +43,5 @@ def mounted(root: Path, seed: int = 1) -> Iterator[Disk]:
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as folder, suppress(OSError), mounted(Path(folder, "disk")):
         sys.exit()
-    sys.exit(f"power cuts: NOT RUN: FUSE is missing: {NEEDS}")
+    sys.stderr.write(f"power cuts: NOT RUN: FUSE is missing: {NEEDS}\n")
+    sys.exit(3)  # a crash exits with 1
