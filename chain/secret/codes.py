@@ -28,10 +28,14 @@ def read_code(text: str) -> str:
     return _grouped(symbols)
 
 
+def decode_link(text: str) -> str:
+    """Undo the percent-encoding of a link, which mail filters may have applied several times."""
+    return re.sub("%(?:25)*([0-9a-fA-F]{2})", lambda found: chr(int(found[1], 16)), text)
+
+
 def code_in(text: str) -> str:
     """Like `read_code`, but `text` may also be a link, even one that a mail filter has changed. Raises ValueError."""
-    plain = re.sub("%(?:25)*([0-9a-fA-F]{2})", lambda found: chr(int(found[1], 16)), text)
-    for part in re.split(r"[^a-zA-Z0-9\s-]", plain.split("#", 1)[-1]):
+    for part in re.split(r"[^a-zA-Z0-9\s-]", decode_link(text).split("#", 1)[-1]):
         try:
             return read_code("".join(part.split()))
         except ValueError:

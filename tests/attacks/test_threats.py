@@ -6,11 +6,13 @@ Attacks that end in a forged file are test vectors, which every checker runs: se
 import io
 import itertools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
 from typing import TypeVar
+from urllib.parse import quote
+from uuid import UUID
 
 import pytest
 
@@ -28,6 +30,7 @@ from chain.secret.codes import write_code
 from chain.secret.packed import encrypt_and_pack, shape_of, unpack_ballot
 from chain.signing import SigningKey
 from gateway.config import LimitsConfig
+from light.checking.identifiers import election_id_of_text
 from psephos.commands.election import encrypt as encryption
 from tests.support.chain.boards import ORDER, Ranking
 from tests.support.chain.meeting import (
@@ -373,7 +376,52 @@ async def test_encrypt_takes_only_the_networks_key(tmp_path: Path, monkeypatch: 
 
 
 @pytest.mark.slow
-@cannot("a gateway, with codes", "pass off a twin election to a command that asks for the code")
+@cannot("a gateway, with codes", "pass off a twin election to a command that is given the slip's link and `--genesis`")
+@both_kinds
+@pytest.mark.parametrize("shown", ["8", "12345678-9abc-4def-8123-456789abcdef"])
+async def test_a_record_must_be_of_the_links_election(
+    kinds: str, shown: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    meeting = Meeting()
+    meeting.id = election_id_of_text(shown)
+    (tmp_path / "open").write_bytes(await meeting.create(kinds, FIVE).record())
+    ballots = meeting.vote(*[YES] * 5)
+    meeting.finish()
+    record = await meeting.record()
+
+    def encrypt(typed: str) -> str:
+        monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+        assert run_helper(encryption, tmp_path / "open", "--choice", "1:0", "--choice", "2:0")[0] == 0
+        return capsys.readouterr().err
+
+    def check(typed: str) -> str:
+        monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+        verdict = verify(tmp_path, record, "--code", *meeting.genesis_option(tmp_path))
+        assert verdict["exit"] == 0
+        return str(verdict["notes"])
+
+    def links(*ids: object) -> Iterator[str]:
+        for id_ in ids:
+            link = f"https://vote.example/v/{id_}#{write_code(0)}"
+            yield f"<{link}>."
+            yield link.replace("#", "/?from=mail#").upper()
+            yield f"https://filter.example/?url={quote(quote(link, safe=''))}&more=1"
+            yield "".join(f"%{byte:02x}" for byte in link.encode())
+
+    for command in (encrypt, check):
+        for link in links(shown, f"00{meeting.id}", hex(meeting.id), UUID(int=meeting.id)):
+            assert "Compare the election's id" not in command(link)
+        for link in links(7, f"{meeting.id}0", "00000008-0000-4000-8000-000000000000", f"{shown}/../../v/7"):
+            with pytest.raises(CommandError, match=f"the record of election {shown}") as refusal:
+                command(link)
+            assert write_code(0) not in str(refusal.value)
+        advice = command(write_code(0))
+        assert f"/v/{shown}" in advice
+        assert f"/v/{meeting.id}" in advice
+    assert f"/v/{shown}" in verify(tmp_path, record, "--tracker", meeting.tracker(ballots[0]))["notes"][-1]
+
+
+@pytest.mark.slow
 async def test_a_twin_election_without_a_roll_does_not_pass_for_the_codes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -28,9 +28,9 @@ _MARKED = re.compile(r"(.+)=(\d{1,9})", re.ASCII | re.DOTALL)
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Verifies an election's record (GET /api/elections/ID/record), asks for the voter's code, and prints the "
-        "ballot. Send it to POST /api/elections/ID/ballot as `encrypted_vote`, or as `signed_vote` if the election is "
-        "open. The network, the answers and the ballot's tracker are shown on standard error."
+        "Verifies an election's record (GET /api/elections/ID/record), asks for the voter's link or code, and prints "
+        "the ballot. Send it to POST /api/elections/ID/ballot as `encrypted_vote`, or as `signed_vote` if the election "
+        "is open. The network, the answers and the ballot's tracker are shown on standard error."
     )
     parser.add_argument("file", type=Path, metavar="FILE", help="the election's record")
     parser.add_argument(
@@ -55,7 +55,7 @@ def run(options: argparse.Namespace) -> int:
         marks = marks_of(questions, answers)
     for number, (question, chosen) in enumerate(zip(questions, answers, strict=True), 1):
         _say(f"{number}. {question.title}: {question.in_words(chosen) or '(none)'}")
-    credential = ask_credential(paper.definition.uuid)
+    credential = ask_credential(checked, _say)
     _check_voter(checked, multiply_base(credential))
     if paper.form is None:
         kind = KIND_SIGNED

@@ -7,7 +7,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -27,10 +27,11 @@ from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, InvalidArchive, Read, read_entry
 from chain.secret.audit import AuditResult, BallotBox, audit_election
 from chain.secret.ballot import UnsupportedElection, derive_credential
-from chain.secret.codes import code_in
+from chain.secret.codes import code_in, decode_link
 from chain.secret.group import multiply_base
 from cluster.console import make_console
 from light.checking.completeness import TIMEOUT_REASON, TIMEOUT_WARNING, delivery_outcome
+from light.checking.identifiers import ELECTION_ID_FORM, election_id_of_text, show_election_id
 from light.checking.receipt import RECEIPT_KINDS
 from light.checking.record_check import CheckedRecord, check_record
 from light.following.overrides import load_overrides
@@ -45,7 +46,7 @@ VALID = 0
 FALSE = 1
 UNPROVEN = 3
 _VERDICTS = {VALID: "valid", FALSE: "false", UNPROVEN: "unproven"}
-# A gateway cannot put a voter's code on the roll of a twin election. But it can create a twin that has no roll.
+_LINKED_ID = re.compile(rf"/v/({ELECTION_ID_FORM})(?!-*[0-9a-z])", re.IGNORECASE)
 ANY_CODE_FITS = "Any code fits, since there is no roll. If yours is from a slip or a mail, this is not your election."
 
 
@@ -82,7 +83,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--code",
         action="store_true",
-        help="ask for a voter's code, and show the tracker that counts for it, or that it has no ballot",
+        help="ask for a voter's link or code, and show the tracker that counts for it, or that it has no ballot",
     )
     add_json(parser)
 
@@ -105,6 +106,8 @@ def run(options: argparse.Namespace) -> int:
             else:
                 checked, is_trusted = check_with_options(first, read, options)
                 report = _report_record(checked, options.tracker, is_trusted=is_trusted)
+                if options.tracker and not options.code and checked.paper.definition.has_credentials:
+                    report.notes.append(_comparison_advice(checked.facts.stored.id))
         if options.code and first.name == archive.FIRST_NAME:
             report.missing.append("A bare archive cannot tell which ballot counts for a code. The record can.")
         elif options.code:
@@ -149,11 +152,33 @@ def check_with_options(first: Entry, read: Read, options: argparse.Namespace) ->
     return check_record(first, read, trusted, overrides), trusted is not None
 
 
-def ask_credential(uuid: str) -> int:
-    """Read a voter's code or link, unseen or from standard input. Returns its secret key; raises CommandError."""
-    typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline().removeprefix("\ufeff")
+def ask_credential(checked: CheckedRecord, advise: Callable[[str], None]) -> int:
+    """Read a voter's code or link, unseen or from standard input, and return its secret key in the record's election.
+
+    A bare code names no election, so `advise` then gets a sentence that asks the voter to compare the id.
+    Raises CommandError if the text has no code, or is a link to another election.
+    """
+    id_ = checked.facts.stored.id
+    typed = getpass.getpass("your link or code: ") if sys.stdin.isatty() else sys.stdin.readline()
     with as_command_error(ValueError):
-        return derive_credential(uuid, code_in(typed))
+        code = code_in(typed.removeprefix("\ufeff"))
+    with as_command_error(ValueError, prefix="the election id in your link is too large: "):
+        linked = _LINKED_ID.findall(decode_link(typed))
+        others = [text for text, *_ in linked if election_id_of_text(text) != id_]
+    if others:
+        raise CommandError(
+            f"your link is for election {others[0]}, but this is the record of election {show_election_id(id_)}. "
+            "Fetch your election's record. If a gateway gave you this one in its place, tell the organiser"
+        )
+    if not linked:
+        advise(_comparison_advice(id_))
+    return derive_credential(checked.paper.definition.uuid, code)
+
+
+def _comparison_advice(id_: int) -> str:
+    """Ask the voter to compare an id. The pages print a UUID as such, and `election codes` prints it in decimal."""
+    paths = " or ".join(sorted({f"/v/{id_}", f"/v/{show_election_id(id_)}"}))
+    return f"Compare the election's id: unless the link on your slip has exactly {paths}, this is another election."
 
 
 def network_mark(genesis_hash: bytes) -> str:
@@ -336,7 +361,7 @@ def _report_code(report: _Findings, checked: CheckedRecord, tracker: str | None)
     definition = checked.paper.definition
     if not definition.has_credentials:
         raise CommandError(f"--code: the voters of election {facts.stored.id} have no codes; use --tracker")
-    voter = multiply_base(ask_credential(definition.uuid))
+    voter = multiply_base(ask_credential(checked, report.notes.append))
     if not checked.box.weight_of(voter):
         raise CommandError("this code is not on the record's roll, so it has no ballot: it is mistyped, void or newer")
     is_cancelled = facts.state is ElectionState.CANCELLED
