@@ -603,7 +603,12 @@ class Results(Response):
     ]
     verified: Annotated[bool, Field(description="whether this gateway has checked the proofs", examples=[True])]
     waiting_for: Annotated[
-        list[str], Field(description="the addresses of the trustees whose part has been due for 30 s", examples=[[]])
+        list[str],
+        Field(
+            description="the addresses of the trustees whose part has been due for 30 s. Only a hint: it can name "
+            "honest trustees, and omit one whose upload is false",
+            examples=[[]],
+        ),
     ]
     waiting_for_gateways: Annotated[
         list[str] | None,

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from chain.contracts.trustees import CONTRACT, Phase
+from chain.contracts.trustees import CONTRACT, RECENT_CEREMONIES, Phase
 from chain.errors import CommandError, as_command_error
 from chain.secret.group import multiply_base
 from chain.secret.trustees import InvalidTrustees, read_trustees
@@ -124,7 +124,8 @@ def _status(options: argparse.Namespace, document: Document) -> int:
         print(f"  ({', '.join(config.p2p.bootnodes)}), and the validators' p2p ports (usually {Ports().p2p}).")
     elif newest is None or address not in newest.members:
         print(f"  Height {height}. The validators have not voted for this trustee, or have replaced it.")
-        print("  This trustee gets no new blocks: the validators refuse its connections until they vote for it.")
+        print("  A new trustee gets no blocks until they vote for it. A replaced trustee stays admitted")
+        print(f"  for {RECENT_CEREMONIES} more ceremonies: keep it running until its elections are counted.")
     elif newest.phase is not Phase.CONFIRMED:
         _print_ceremony(newest, address)
     _print_shares(usable, in_force, options.folder)
