@@ -45,6 +45,10 @@ class DatabaseError(OperatorError):
     """The database cannot be opened, read or written; the message says what to do."""
 
 
+class DamagedDatabase(DatabaseError):
+    """The fault is in the database's files, unlike a full disk."""
+
+
 class LevelDB:
     """Maps bytes to bytes, in key order. After a crash, each batch is present completely or not at all."""
 
@@ -195,7 +199,7 @@ def check_database_format(path: Path) -> bool:
 
 
 def _damaged(path: Path, error: object) -> DatabaseError:
-    return DatabaseError(
+    return DamagedDatabase(
         f"the database {path} is damaged ({error}); move it away and start again: "
         "the node fetches the chain from its peers"
     )

@@ -77,13 +77,15 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Show what the options ask for. Returns exit code 1 if `--verify` finds a fault, else 0."""
     with open_stopped_node(options.data_dir, options.name) as node, progress("reading entries") as update_bar:
-        if options.block is not None:
+        verdict = verify(node, options.scratch, update_bar) if options.verify else None
+        if verdict is not None and not verdict.is_intact:  # reading forged entries may fail, and so hide the faults
+            document: Document = {"node": node.name}
+        elif options.block is not None:
             document = _block_document(node, _height(node, options.block))
         elif options.election is not None:
             document = _election_document(*head_of(node), options.election)
         else:
             document = _summary(node, update_bar)
-        verdict = verify(node, options.scratch, update_bar) if options.verify else None
     if verdict is not None:
         document["integrity"] = _verdict_document(verdict)
     if options.json:

@@ -18,8 +18,13 @@ from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
 from serving.disk.files import make_folder, rename, writing
 from serving.settings import load_genesis, load_settings
+from serving.text.shell import shell_word
 
 _IF_LOST = f"If there were newer blocks, and no node has them any more, do not start it yet: see {MANUAL}"
+_UNCHECKED = (
+    "Not checked: the earlier blocks, the stored rolls, ballots and tallies, and whether a longer copy exists. "
+    "The backup's host may have forged its contents. Before a node starts with it, or you add a recovery point,"
+)
 EXAMPLES = ("psephos restore backups/monday --node data/validator-1",)
 
 
@@ -27,7 +32,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Checks a backup's files, its genesis and its head's certificate, and then makes it the chain of a stopped "
         "node. The backup may come from any node of the network. Keys, a trustee's share and the sign guard stay as "
-        "they are, and the earlier chain is moved aside. If the backup is refused, nothing is changed."
+        "they are, and the earlier chain is moved aside. If the backup is refused, nothing is changed. It does not "
+        "check earlier blocks, rolls, ballots or tallies: run `psephos inspect --verify` before the node starts."
     )
     parser.add_argument("backup", type=Path, metavar="DIR", help="a folder that `psephos backup` wrote")
     parser.add_argument(
@@ -50,10 +56,13 @@ def run(options: argparse.Namespace) -> int:
         _stage(options.backup, manifest, config)
         if options.at_next_start:
             print(f"✓ checksums and head are right: at its next start, {config.name} has block {manifest.height}")
+            print(f"{_UNCHECKED} restore it on a stopped node, and verify it there: see docs/guides/backup-chain.md")
             print(_IF_LOST)
             return 0
         replaced = finish_restore(data)
     print(f"✓ restored {data} up to block {manifest.height}")
+    folder = shell_word(config_file(options.node).parent)
+    print(f"{_UNCHECKED} run:", f"  psephos inspect --data-dir {folder} --verify --scratch {folder}", sep="\n")
     print(f"If another node has newer blocks, start {config.name}: it fetches them. {_IF_LOST}")
     if replaced is not None:
         print(f"The earlier chain is now {replaced}. Keep it until the node has caught up with its last block")

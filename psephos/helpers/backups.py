@@ -20,7 +20,7 @@ from light.checking.validator_sets import required_sealers
 from light.following.overrides import read_overrides
 from node.config import NodeConfig
 from node.storage.ledger import Ledger
-from node.storage.leveldb import DatabaseError, LevelDB
+from node.storage.leveldb import DamagedDatabase, LevelDB
 from node.storage.recovery_checks import find_loss
 from node.storage.store import Store
 from serving.settings import load_genesis
@@ -83,7 +83,7 @@ def checksum(file: BinaryIO, copy: BinaryIO | None = None) -> Checksum:
 def proven_head(folder: Path, config: NodeConfig) -> Header:
     """Check that a database belongs to the node's network and that its head is final. Returns the head.
 
-    Opening the database changes its files. Raises CommandError.
+    Opening the database changes its files. Raises CommandError, or DatabaseError if the disk fails or is full.
     """
     genesis = load_genesis(config.genesis)
     overrides = read_overrides(config.override) if config.override else ()
@@ -97,7 +97,7 @@ def proven_head(folder: Path, config: NodeConfig) -> Header:
             if ledger.header(ledger.head.number) != ledger.head:
                 raise LedgerError(f"its head is not its block {ledger.head.number}")
             return ledger.head
-    except DatabaseError:
+    except DamagedDatabase:
         raise CommandError("LevelDB cannot read the backup's files") from None
     except (LedgerError, PeerError, OverrideError, ValueError, TypeError, msgpack.UnpackException) as error:
         raise CommandError(f"the backup's chain is not valid: {error}") from None

@@ -9,7 +9,7 @@ from chain import keyspace
 from chain.block import Block, decode_header
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
-from chain.errors import LedgerError, PeerError
+from chain.errors import CommandError, LedgerError, PeerError
 from chain.finality import verify_certificate
 from chain.outcome import Executed
 from chain.transaction import decode_transaction
@@ -17,6 +17,7 @@ from light.reading.recount import Recount
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import kept_nodes, oldest_state
+from node.storage.restoring import beside
 from node.storage.store import KEY_CLASSES
 from psephos.helpers.offline import StoppedNode
 from psephos.helpers.progress import UpdateBar
@@ -60,8 +61,10 @@ def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> In
     hold the same keys and values. Tallies are recounted from calldata and events, without the contract's code.
 
     The new database takes as much space as the chain. It is created below `scratch`, or in the system's temporary
-    folder if `scratch` is None.
+    folder if `scratch` is None. Raises CommandError if a restored chain waits to replace this one.
     """
+    if (waiting := beside(node.database.path, "restored")).exists():
+        raise CommandError(f"{waiting} will replace this chain: first repeat `psephos restore` without --at-next-start")
     verdict = IntegrityReport()
     counted: dict[int, Recount] = {}
     with tempfile.TemporaryDirectory(prefix="psephos-", dir=scratch) as folder, closing(LevelDB(Path(folder))) as anew:
@@ -73,6 +76,8 @@ def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> In
             update_bar(description="executing blocks", completed=height, total=head)
         _compare_tallies(ledger, counted, verdict)
         verdict.oldest_state = oldest_state(node.database)
+        if verdict.oldest_state > head:
+            verdict.add_error(f"the database claims to have pruned all states, even that of its head, block {head}")
         _compare(node.database, anew, verdict, update_bar)
         if verdict.is_intact and verdict.oldest_state:
             _check_kept_states(node.database, ledger, verdict)
@@ -83,20 +88,20 @@ def _verify_block(
     node: StoppedNode, ledger: Ledger, anew: LevelDB, height: int, verdict: IntegrityReport, counted: dict[int, Recount]
 ) -> bool:
     """Check one block against its parent, and make it the head of the new database. Returns False if it is invalid."""
-    encoded = node.store.encoded_block(height)
-    certificate = node.store.certificate(height)
-    if encoded is None or certificate is None:
-        verdict.add_error(f"block {height} {'has no certificate' if encoded else 'is missing from the database'}")
-        return False
-    header, raws = encoded
     try:
+        encoded = node.store.encoded_block(height)
+        certificate = node.store.certificate(height)
+        if encoded is None or certificate is None:
+            verdict.add_error(f"block {height} {'has no certificate' if encoded else 'is missing from the database'}")
+            return False
+        header, raws = encoded
         block = Block(decode_header(header), tuple(map(decode_transaction, raws)))
         verify_certificate(certificate, block.header, ledger.next_validators, ledger.domain)
         executed = ledger.execute(block)
         anew.write(ledger.prepare_writes(executed, certificate), synced=False)
         ledger.advance(executed)
         _count(ledger, executed, counted)
-    except (PeerError, LedgerError) as error:
+    except (PeerError, LedgerError, ValueError, TypeError) as error:
         verdict.add_error(f"block {height}: {error}")
         return False
     verdict.blocks += 1

@@ -173,14 +173,16 @@ def while_it_runs(disaster: Disaster) -> None:
 @pytest.mark.parametrize("in_time", [True, False], ids=["gateway stopped in time", "gateway left running"])
 def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> None:
     page, cluster = commands("When the newest blocks are lost"), disaster.cluster
-    stop, stop_nodes, ask, restore, tell_readers = page[:3], page[3:7], page[7], page[8:12], page[12:14]
-    start_nodes, rewind, start, mirror = page[14:19], page[19:23], page[23:27], page[27:]
+    stop, stop_nodes, verify, ask = page[:3], page[3:7], page[7:9], page[9]
+    restore, tell_readers = page[10:14], page[14:16]
+    start_nodes, rewind, start, mirror = page[16:21], page[21:25], page[25:29], page[29:]
     disaster.run(("host-1", f"psephos bootnode --config {cluster.data_dir}/bootnode/bootnode.toml &"))
     disaster.run(*start_nodes, *start[:3], ("host-5", mirror[1][1].replace("votes-2", "votes")))
     lost = before_the_loss(disaster, start[3])
 
     disaster.run(*stop * in_time, *stop_nodes)
     decrypted = disaster.decrypted()
+    disaster.run(*verify)
     disaster.choose_point(ask)
     disaster.run(*((host, line) for host in HOSTS for _, line in restore), *tell_readers, *start_nodes)
     if not in_time:

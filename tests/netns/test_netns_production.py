@@ -363,11 +363,31 @@ def make_slips_and_find_their_election(machines: Machines) -> None:
     assert [line.split()[0] for line in listed.splitlines()] == ["ID", "42"]
 
 
+# Changes a record in the copy of host-3, and writes the right checksums.
+FORGE = f"""tar -xzf {ARCHIVES}/chains/host-3.tgz
+/opt/psephos/.venv/bin/python - <<END
+from pathlib import Path
+from node.storage.leveldb import LevelDB
+from psephos.helpers.backups import checksum, read_manifest
+folder = Path("backups/latest")
+database = LevelDB(folder / "chain")
+key, value = next(database.scan(b"z", b"~"))
+database.write({{key: value + b"1"}})
+database.close()
+manifest = read_manifest(folder)
+manifest.files = {{path.name: checksum(path.open("rb")) for path in folder.glob("chain/*")}}
+(folder / "backup.json").write_text(manifest.model_dump_json())
+END
+tar -czf {ARCHIVES}/chains/host-3.tgz backups/latest"""
+
+
 def restore_from_archives_alone(machines: Machines) -> None:
     election = {"election_id": ELECTION, "title": "Restore", "options": ["yes", "no"], "voter_key": "random"}
     ballot = {"election_id": ELECTION, "voter_id": "ada", "choice": "yes", "transaction_id": "first"}
     call(machines, "/api/elections", election)
-    machines.run("admin", "systemctl start psephos-backup")
+    for _ in range(2):
+        machines.run("admin", "systemctl start psephos-backup")
+    machines.run("admin", f"ln -f {ARCHIVES}/chains/host-1.tgz {ARCHIVES}/chain.tgz")  # from before the election
     assert call(machines, "/api/votes/submit", ballot)["status"] == "confirmed"
     machines.run("host-6", "systemctl stop nginx")
     prometheus_finds(machines, 'ALERTS{alertname="PsephosNobodyCanVote",alertstate="firing",severity="critical"}')
@@ -378,12 +398,17 @@ def restore_from_archives_alone(machines: Machines) -> None:
         machines.destroy(host)
         machines.boot(host)
     machines.run("admin", "".join(script("2. Install Psephos")))
-    printed = "".join(
-        machines.run("admin", block) for block in script("When all hosts are lost")
-    )  # each in a new shell
+    unpack, verify, declare, start = script("When all hosts are lost")
+    machines.run("admin", unpack + FORGE)
+    assert "✗ records" in machines.run("admin", verify, code=1)
+    machines.run("admin", declare, code=1)
+    machines.run("host-1", "grep -A 3 recoveries /srv/psephos/validator/genesis.json | grep height", code=1)
+    machines.run("admin", f"rm {ARCHIVES}/chains/host-3.tgz")
+    printed = "".join(machines.run("admin", block) for block in (verify, declare, start))  # each in a new shell
     assert enabled == {host: machines.run(host, "ls /etc/systemd/system/*.enabled") for host in enabled}
     assert "share-missing" not in printed
-    height = json.loads(machines.run("admin", f"tar -xzOf {ARCHIVES}/chain.tgz backups/latest/backup.json"))["height"]
+    manifest = machines.run("admin", f"tar -xzOf {ARCHIVES}/chains/host-2.tgz backups/latest/backup.json")
+    height = json.loads(manifest)["height"]
     advice = f"every record that was not confirmed at or below block {height}, in the original order"
     assert advice in printed
     until(lambda: advice in json.dumps(call(machines, "/ready")), WITHIN_S, advice)

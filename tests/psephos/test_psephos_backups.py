@@ -9,6 +9,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial, reduce
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgpack
 import pytest
@@ -242,3 +243,46 @@ def test_a_damaged_chain_is_replaced_and_nothing_else_is_touched(backup: Path) -
     assert restore(backup) == 0
     assert contents(node / "chain")[b"mhead"][-1] == 6
     assert {path: content for path, content in files(node).items() if path.parent == node} == others
+
+
+def verify(node: Path) -> int:
+    return main(["inspect", "--data-dir", str(node), "--verify", "--scratch", str(node)])
+
+
+@pytest.mark.slow
+def test_restore_names_a_check_that_names_each_forged_entry(backup: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    node = backup.parent / "node"
+    assert restore(backup) == 0
+    printed = capsys.readouterr().out
+    assert "Not checked" in printed
+    assert f"psephos inspect --data-dir {node} --verify --scratch {node}" in printed
+    entries = contents(node / "chain") | {keyspace.META + b"oldest state": b""}
+    del entries[keyspace.META + b"genesis"]  # `restore` checks this one
+    for key, value in entries.items():
+        for forged in (b"\x07", value[:-1] + b"\x93\x93"):
+            with closing(LevelDB(node / "chain")) as database:
+                database.write({key: forged})
+            assert verify(node) == 1, key
+            assert "✗" in capsys.readouterr().out, key
+        with closing(LevelDB(node / "chain")) as database:
+            database.write({key: value})
+    assert verify(node) == 0
+
+
+def test_the_earlier_chain_does_not_pass_for_a_waiting_backup(backup: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert restore(backup, "--at-next-start") == 0
+    assert "Not checked" in capsys.readouterr().out
+    assert verify(backup.parent / "node") == 1
+    assert "will replace this chain" in capsys.readouterr().err
+    assert restore(backup) == 0
+    assert verify(backup.parent / "node") == 0
+
+
+def test_a_full_disk_is_not_blamed_on_the_backup(
+    backup: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("node.storage.leveldb._open", Mock(side_effect=OSError("No space left on device")))
+    assert restore(backup) == 1
+    told = capsys.readouterr().err
+    assert "No space left" in told
+    assert "refused" not in told
