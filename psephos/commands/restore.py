@@ -13,7 +13,16 @@ from chain.errors import CommandError
 from node.config import NodeConfig
 from node.storage.recovery_checks import MANUAL
 from node.storage.restoring import beside, finish_restore, unused
-from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, check_network, checksum, proven_head, read_manifest
+from psephos.helpers.backups import (
+    CHAIN,
+    MANIFEST,
+    Manifest,
+    check_network,
+    checksum,
+    copy_entries,
+    proven_head,
+    read_manifest,
+)
 from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
 from serving.disk.files import make_folder, rename, writing
@@ -93,7 +102,9 @@ def _stage(backup: Path, manifest: Manifest, config: NodeConfig) -> None:
         check_network(hexes.parse_data(manifest.genesis_hash), load_genesis(config.genesis), config)
         for leftover in (copy, outdated):  # of a command that was killed
             shutil.rmtree(leftover, ignore_errors=True)
-        _copy(backup / CHAIN, copy, manifest)
+        _copy(backup / CHAIN, outdated, manifest)
+        copy_entries(outdated, copy)
+        shutil.rmtree(outdated)
         head = proven_head(copy, config)
         if (head.number, hexes.data(head.hash)) != (manifest.height, manifest.block_hash):
             raise CommandError(

@@ -80,6 +80,27 @@ def checksum(file: BinaryIO, copy: BinaryIO | None = None) -> Checksum:
     return Checksum(size=size, sha256=hexes.data(digest.digest()))
 
 
+def copy_entries(source: Path, target: Path) -> None:
+    """Write a database's entries into a new database, since crafted files can hide entries until after a check.
+
+    Raises CommandError if `source` is damaged, or DatabaseError if the disk fails or is full.
+    """
+    piece = {}
+    size = 0
+    try:
+        with closing(LevelDB(source)) as foreign, closing(LevelDB(target)) as own:
+            for key, value in foreign.scan(b"\x00", b"\xff"):
+                piece[key] = value
+                size += len(key) + len(value)
+                if size >= _PIECE_BYTES:
+                    own.write(piece)
+                    piece = {}
+                    size = 0
+            own.write(piece)
+    except DamagedDatabase:
+        raise CommandError("LevelDB cannot read the backup's files") from None
+
+
 def proven_head(folder: Path, config: NodeConfig) -> Header:
     """Check that a database belongs to the node's network and that its head is final. Returns the head.
 
@@ -97,8 +118,6 @@ def proven_head(folder: Path, config: NodeConfig) -> Header:
             if ledger.header(ledger.head.number) != ledger.head:
                 raise LedgerError(f"its head is not its block {ledger.head.number}")
             return ledger.head
-    except DamagedDatabase:
-        raise CommandError("LevelDB cannot read the backup's files") from None
     except (LedgerError, PeerError, OverrideError, ValueError, TypeError, msgpack.UnpackException) as error:
         raise CommandError(f"the backup's chain is not valid: {error}") from None
 

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import shutil
+import struct
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -25,6 +26,7 @@ from node.rpc import snapshot
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import prune
 from node.storage.restoring import finish_restore
+from node.storage.torntail import _masked_crc
 from psephos.cli import main
 from psephos.helpers.backups import checksum
 from serving.admission.fairness import FairLock
@@ -92,6 +94,7 @@ async def test_a_backup_of_a_pruned_node_is_one_moment_though_blocks_come_meanwh
         chain.grow()
 
     monkeypatch.setattr(snapshot, "PIECE_BYTES", 2_000)
+    monkeypatch.setattr("psephos.helpers.backups._PIECE_BYTES", 2_000)
     monkeypatch.setattr(web.StreamResponse, "write", write_and_grow)
     assert await back_up(chain, tmp_path / "backup") == 0
     assert chain.ledger.head.number > 8
@@ -286,3 +289,26 @@ def test_a_full_disk_is_not_blamed_on_the_backup(
     told = capsys.readouterr().err
     assert "No space left" in told
     assert "refused" not in told
+
+
+def test_crafted_files_cannot_hide_an_entry_until_after_the_check(backup: Path) -> None:
+    """LevelDB numbers its writes, and hides those above the last number in its MANIFEST, until it reaches them."""
+    true = contents(backup / "chain")
+    key = max(true)
+    with closing(LevelDB(backup / "chain")) as database:
+        database.delete([b"none"] * 20_000)
+        database.write({key: b"forged"})
+    assert contents(backup / "chain")[key] == b"forged"
+    edit = b"\x01\x04\xff\x7f"  # a whole record: the last number is 16,383
+    with next(backup.glob("chain/MANIFEST-*")).open("ab") as edits:
+        edits.write(struct.pack("<IH", _masked_crc(edit), 3) + edit)
+    manifest = json.loads((backup / "backup.json").read_text()) | {"files": {}}
+    for path in backup.glob("chain/*"):
+        with path.open("rb") as file:
+            manifest["files"][path.name] = checksum(file).model_dump()
+    (backup / "backup.json").write_text(json.dumps(manifest))
+    assert restore(backup) == 0
+    assert verify(backup.parent / "node") == 0
+    with closing(LevelDB(backup.parent / "node/chain")) as database:
+        database.delete([b"none"] * 20_000)
+        assert database.get(key) == true[key]
