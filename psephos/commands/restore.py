@@ -70,8 +70,9 @@ def run(options: argparse.Namespace) -> int:
             return 0
         replaced = finish_restore(data)
     print(f"✓ restored {data} up to block {manifest.height}")
-    folder = shell_word(config_file(options.node).parent)
-    print(f"{_UNCHECKED} run:", f"  psephos inspect --data-dir {folder} --verify --scratch {folder}", sep="\n")
+    folder = config_file(options.node).parent
+    print(f"{_UNCHECKED} run:")
+    print(f"  psephos inspect --data-dir {shell_word(folder)} --verify --scratch {shell_word(folder)}")
     print(f"If another node has newer blocks, start {config.name}: it fetches them. {_IF_LOST}")
     if replaced is not None:
         print(f"The earlier chain is now {replaced}. Keep it until the node has caught up with its last block")
