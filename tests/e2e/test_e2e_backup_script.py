@@ -245,7 +245,7 @@ def test_a_host_cannot_write_escape_codes_on_the_terminal(host: Path, tmp_path: 
 @pytest.mark.parametrize(
     ("name", "mtime"),
     [
-        pytest.param("backups/latest/chain" + "/a" * 3_000_000 + "/../x", 0, id="grep gives up"),
+        pytest.param("backups/latest/chain/" + "a" * 12_000_000 + "!", 0, id="grep gives up"),
         pytest.param("validator/x backups/latest/chain/a", 1 << 60, id="tar prints no date"),
     ],
 )
