@@ -103,7 +103,7 @@ def _stage(backup: Path, manifest: Manifest, config: NodeConfig) -> None:
         check_network(hexes.parse_data(manifest.genesis_hash), load_genesis(config.genesis), config)
         for leftover in (copy, outdated):  # of a command that was killed
             shutil.rmtree(leftover, ignore_errors=True)
-        _copy(backup / CHAIN, outdated, manifest)
+        _copy(backup / CHAIN, outdated, manifest)  # under this name, no node ever takes the raw files
         copy_entries(outdated, copy)
         shutil.rmtree(outdated)
         head = proven_head(copy, config)

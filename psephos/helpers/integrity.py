@@ -10,10 +10,12 @@ from chain.block import Block, decode_header
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
 from chain.errors import CommandError, LedgerError, PeerError
+from chain.execution import NeedsNewerRules
 from chain.finality import verify_certificate
 from chain.outcome import Executed
 from chain.transaction import decode_transaction
 from light.reading.recount import Recount
+from node.consensus.justification import check_body
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import kept_nodes, oldest_state
@@ -97,11 +99,18 @@ def _verify_block(
         header, raws = encoded
         block = Block(decode_header(header), tuple(map(decode_transaction, raws)))
         verify_certificate(certificate, block.header, ledger.next_validators, ledger.domain)
+        check_body(block)
+    except (LedgerError, ValueError, TypeError) as error:
+        verdict.add_error(f"block {height}: {error}")
+        return False
+    try:
         executed = ledger.execute(block)
         anew.write(ledger.prepare_writes(executed, certificate), synced=False)
         ledger.advance(executed)
         _count(ledger, executed, counted)
-    except (PeerError, LedgerError, ValueError, TypeError) as error:
+    except NeedsNewerRules as error:  # like a bug of this program, that is no fault of the database
+        raise error.reason from None
+    except PeerError as error:
         verdict.add_error(f"block {height}: {error}")
         return False
     verdict.blocks += 1

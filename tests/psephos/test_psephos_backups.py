@@ -6,7 +6,7 @@ import os
 import shutil
 import struct
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial, reduce
 from pathlib import Path
@@ -17,9 +17,11 @@ import pytest
 from aiohttp import web
 
 from chain import keyspace
+from chain.execution import NeedsNewerRules
 from chain.finality import Certificate, pack_certificate, seal_digest
 from chain.genesis import build_genesis, validators_hash
 from chain.override import Override, override_document
+from chain.rules import UnknownRules
 from chain.signing import SigningKey
 from chain.stored import pack_stored
 from node.rpc import snapshot
@@ -312,3 +314,14 @@ def test_crafted_files_cannot_hide_an_entry_until_after_the_check(backup: Path) 
     with closing(LevelDB(backup.parent / "node/chain")) as database:
         database.delete([b"none"] * 20_000)
         assert database.get(key) == true[key]
+
+
+@pytest.mark.parametrize("error", [TypeError("a bug"), NeedsNewerRules(1, UnknownRules(9))], ids=["bug", "too old"])
+def test_this_programs_failure_is_not_blamed_on_the_backup(
+    backup: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], error: Exception
+) -> None:
+    assert restore(backup) == 0
+    monkeypatch.setattr("node.storage.ledger.Ledger.execute", Mock(side_effect=error))
+    with suppress(TypeError):
+        assert verify(backup.parent / "node") == 1
+    assert "✗" not in capsys.readouterr().out
