@@ -181,7 +181,9 @@ class Endings:
         for height in wanted:
             block = await self._chain.block(height)
             for receipt in block.receipts:
-                for event in decode_receipt(receipt).event_logs if any(topic in receipt for topic in _ENDINGS) else ():
+                if not any(topic in receipt for topic in _ENDINGS):
+                    continue
+                for event in decode_receipt(receipt, is_certified=True).event_logs:
                     if event.address == ELECTIONS and event.topics[0] in _ENDINGS:
                         self._expect(int.from_bytes(event.topics[1], "big"), block.header.timestamp)
         last = max(seen, wanted[-1] if len(wanted) == AT_ONCE else last)

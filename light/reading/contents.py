@@ -64,7 +64,7 @@ def read_cast(transaction: Transaction, receipt: TransactionReceipt, timestamp: 
 
 def accepted_ballots(block: FinalBlock, position: int, election: int) -> Iterator[tuple[int, Ballot]]:
     """Yield the log index and the ballot for each ballot that a verified block's transaction added to an election."""
-    receipt = decode_receipt(block.receipts[position])
+    receipt = decode_receipt(block.receipts[position], is_certified=True)
     event = read_cast_event(receipt)
     if event is None or event.election != election:  # check the event first: decoding the transaction costs more
         return

@@ -798,7 +798,7 @@ def _find_anchor(block: FinalBlock, batch_id: bytes) -> ChainRecord:
     for position, raw in enumerate(block.transactions):
         if batch_id not in raw:
             continue
-        for anchored in read_anchored(decode_receipt(block.receipts[position])):
+        for anchored in read_anchored(decode_receipt(block.receipts[position], is_certified=True)):
             if anchored.batch_id == batch_id:
                 record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
                 return ChainRecord.at(block, position, record, anchored.index)
