@@ -190,6 +190,7 @@ def build_block(
     A transaction that meets a bug may leave changes that cannot be undone (`BlockContext.appended`). So the block is
     then built again from the others. The first pass goes on after a bug, since a new pass for each would take quadratic
     time. For the same reason, a later pass ends at its first bug, and leaves the rest for the next block.
+    It repeats only work that has kept the time limits, so it needs no `on_tick`.
     """
     state = State(reader, parent.state_root, known)
     due = None if override is not None else _due_upgrade(state, parent.number + 1)

@@ -401,7 +401,8 @@ class VoteOutcome(LogPlace, Repetition):
     """The outcome of one vote of a batch.
 
     The status `repeated` means that the vote is a retry of an earlier vote in the batch. The earlier vote stands, and
-    `standing` gives its location. The status `not_taken` means that the vote was not stored and should be sent again.
+    `standing` gives its location. The status `not_taken` means that the vote should be sent again. It was not stored,
+    unless its code is `not-durable`: then it may still count.
     """
 
     index: Annotated[int, Field(description="the vote's position in the request, from 0", examples=[0])]

@@ -63,7 +63,7 @@ class Entry(Generic[R]):
     the record was rejected. The journal keeps these four fields, `record`, `note` and `received_at_ms`.
 
     `failed` holds the last error of a record that has used up its attempts. A failed record still counts as pending,
-    in memory and in the journal. A retry clears `failed`.
+    in memory and in the journal. A retry clears `failed`. A ballot has one attempt for each start of the gateway.
 
     `is_rewound`: the record was final in a block that is lost, and `psephos rewind` has made it pending again.
     """
