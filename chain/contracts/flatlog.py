@@ -117,24 +117,23 @@ def stored_size(get: Get, log: int) -> int:
     return 0 if frontier is None else Frontier.decode(frontier).size
 
 
-def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes, bytes]]:
-    """For each stored row, yield a dict that maps the lookup keys of its entries to their log indexes.
+def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[tuple[int, list[bytes]]]:
+    """For each stored row and each kind of id, yield the first entry's log index, and the entries' lookup keys.
 
     Only entries with first ≤ index < end are included. Raises LedgerError if one of them is missing.
     """
     prefixes = {} if get(key(log, _UNINDEXED)) else {0: id_prefix(log)}  # by their offsets in an entry
     if log != ANCHORS_LOG:
         prefixes[HASH_BYTES] = record_id_prefix(log)
+    size = _entry_bytes(log) + HASH_BYTES
     while first < end:
-        row, behind = first // ROW_ENTRIES, min(end, first - first % ROW_ENTRIES + ROW_ENTRIES)
-        stored = get(_row_key(log, row))
-        found = {}
-        for index in range(first, behind):
-            entry, value = _entry(stored, log, index), index.to_bytes(INDEX_BYTES, "big")
-            for at, prefix in prefixes.items():
-                found[prefix + entry[at : at + HASH_BYTES]] = value
-        yield found
-        first = behind
+        row, skipped = divmod(first, ROW_ENTRIES)
+        entries = (get(_row_key(log, row)) or b"")[skipped * size : (skipped + end - first) * size]
+        if len(entries) < size:
+            raise LedgerError(f"log {log} has no entry stored at index {first}")
+        for offset, prefix in prefixes.items():
+            yield first, [prefix + entries[at : at + HASH_BYTES] for at in range(offset, len(entries), size)]
+        first += len(entries) // size  # after a row that is too short, the next round raises
 
 
 def is_stored_at(get: Get, key: bytes, index: int) -> bool:

@@ -45,8 +45,6 @@ RUNS_PER_GROUP = 64
 # The Bloom filters' false-positive rate. This rate needs 14 bits per key. The filter of a group of runs has a higher
 # rate if the runs hold more keys than planned.
 _FALSE_POSITIVES = 0.001
-_PAGES_PER_STEP = 8
-_ROWS_PER_STEP = 2
 _MAX_KEY = b"\xff" * KEY_BYTES
 _DAMAGED = "the database is damaged; move it away and start again: the node fetches the chain from its peers"
 
@@ -117,8 +115,8 @@ class RecordIndex:
         self._recent: dict[bytes, bytes] = {}
         self._spans = self._stored_spans(self._runs)  # the ranges of log entries that hold the ids in `_recent`
         self._packed: _Packed | None = None
-        for pairs in self._stored_ids(self._spans):
-            self._keep(pairs)
+        for first, keys in self._stored_ids(self._spans):
+            self._keep({key: index.to_bytes(VALUE_BYTES, "big") for index, key in enumerate(keys, first)})
 
     def get(self, key: bytes) -> bytes | None:
         """The value of `key`: from this index if it is an id's key, otherwise from the database."""
@@ -189,17 +187,13 @@ class RecordIndex:
                 if run.filter is not None:
                     return  # this run and all later ones were written since startup, so they already have filters
                 keys: list[bytes] = []
-                spans = self._stored_spans(run.number)
-                for count, found in enumerate(self._stored_ids(spans)):
-                    if count % _ROWS_PER_STEP == 0:
-                        yield
+                for _, found in self._stored_ids(self._stored_spans(run.number)):
+                    yield
                     group.filter.update(found)
                     keys += found
-                yield
                 in_pages = 0
-                for count, (_, page) in enumerate(self._database.scan(run.start, run.start + _MAX_KEY)):
-                    if count % _PAGES_PER_STEP == 0:
-                        yield
+                for _, page in self._database.scan(run.start, run.start + _MAX_KEY):
+                    yield
                     in_pages += len(page) // _ITEM_BYTES
                 if not keys or in_pages != len(keys):  # without this check, the run's ids would be taken for new ones
                     raise LedgerError(
@@ -213,7 +207,7 @@ class RecordIndex:
         pairs = self._database.scan(_spans_key(run), _spans_key(run + 1))
         return {int.from_bytes(key[-4:], "big"): _SPAN.unpack(span) for key, span in pairs}
 
-    def _stored_ids(self, spans: Spans) -> Iterator[dict[bytes, bytes]]:
+    def _stored_ids(self, spans: Spans) -> Iterator[tuple[int, list[bytes]]]:
         for log, (first, end) in spans.items():
             try:
                 yield from flatlog.stored_ids(self._database.get, log, first, end)

@@ -145,7 +145,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change("node.storage.ledger:Ledger.advance", "self._index.add(block.number)", "pass"),
     ),
     "what is in no run of the index is forgotten at a restart": (
-        Change(f"{INDEX}.__init__", "self._keep(pairs)", "del pairs"),
+        Change(f"{INDEX}.__init__", "self._stored_ids(self._spans)", "()"),
     ),
     "a run of the index is not written": (Change(f"{INDEX}.pack", "writes |= self._run()", "pass"),),
     "a run whose filter is not there yet is not searched": (

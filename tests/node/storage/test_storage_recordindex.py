@@ -237,6 +237,20 @@ def test_missing_log_row_is_reported_as_damage() -> None:
         RecordIndex(database)
 
 
+@pytest.mark.parametrize("run_keys", [100, 1000], ids=["in a run", "not in a run yet"])
+@pytest.mark.parametrize(("row", "last"), [(0, 63), (1, 99)])
+@pytest.mark.parametrize("lost_bytes", [1, flatlog.BALLOT_ENTRY_BYTES + flatlog.HASH_BYTES])
+def test_short_log_row_is_reported_as_damage(run_keys: int, row: int, last: int, lost_bytes: int) -> None:
+    database = CountingDatabase()
+    index = RecordIndex(database, run_keys=run_keys)
+    store(index, database, 1, numbered(range(100)))
+    store(index, database, 2, [])
+    key = flatlog.key(1, b"w") + row.to_bytes(8, "big")
+    database.values[key] = database.values[key][:-lost_bytes]
+    with pytest.raises(LedgerError, match=f"log 1 has no entry stored at index {last}: .* damaged"):
+        list(RecordIndex(database, run_keys=run_keys).rebuild_filters())
+
+
 def test_misuse_is_refused() -> None:
     index = RecordIndex(CountingDatabase())
     key = keys_of(bytes(32))[0]
