@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Iterator
 
+from chain.address import with_checksum
 from chain.hexes import data, quantity
 from chain.state import State
 from chain.transaction import Transaction
@@ -107,7 +108,7 @@ class MempoolMethods(MethodGroup):
 
     @rpc("txpool_content", result=record("content", pending=_BY_SENDER, queued=_BY_SENDER))
     async def content(self) -> View:
-        """All waiting transactions, by sender and nonce."""
+        """All waiting transactions, by sender (in the mixed case of EIP-55, as in geth) and nonce."""
         return await self._by_sender(transaction_view)
 
     @rpc(
@@ -132,7 +133,7 @@ class MempoolMethods(MethodGroup):
         pace = Pace()
         content: View = {"pending": {}, "queued": {}}
         for group, transaction in self._classify_transactions():
-            of_sender = content[group].setdefault(data(transaction.sender), {})
+            of_sender = content[group].setdefault(with_checksum(transaction.sender), {})
             of_sender[str(transaction.nonce)] = encoded(show(transaction))
             await pace.yield_to_loop()
         return content
@@ -151,5 +152,5 @@ class MempoolMethods(MethodGroup):
 
 
 def _summary(transaction: Transaction) -> str:
-    to = data(transaction.to) if transaction.to else "contract creation"
+    to = with_checksum(transaction.to) if transaction.to else "contract creation"
     return f"{to}: {transaction.value} wei + {transaction.gas_limit} gas × {transaction.max_fee_per_gas} wei"

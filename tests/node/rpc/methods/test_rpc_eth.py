@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 import rlp
 from eth_account import Account
+from web3 import Web3
 
 from chain.state import slot_key
 from chain.stored import block_key
@@ -254,14 +255,16 @@ async def test_the_pending_nonce_counts_the_mempool(rpc: Caller, operator: Calle
     await rpc("eth_sendRawTransaction", hx(queued.raw))
     assert await operator("txpool_status") == {"pending": "0x2", "queued": "0x1"}
     content = await operator("txpool_content")
-    assert set(content["pending"][hx(ALICE.address)]) == {"0", "1"}
-    assert content["queued"] == {hx(BOB.address): {"3": await rpc("eth_getTransactionByHash", hx(queued.hash))}}
+    alice = Web3.to_checksum_address(ALICE.address)
+    bob = Web3.to_checksum_address(BOB.address)
+    assert set(content["pending"][alice]) == {"0", "1"}
+    assert content["queued"] == {bob: {"3": await rpc("eth_getTransactionByHash", hx(queued.hash))}}
     assert await operator("txpool_contentFrom", hx(BOB.address)) == {
         "pending": {},
-        "queued": content["queued"][hx(BOB.address)],
+        "queued": content["queued"][bob],
     }
     inspected = await operator("txpool_inspect")
-    assert inspected["queued"] == {hx(BOB.address): {"3": f"{hx(ALICE.address)}: 0 wei + 5000000 gas × 0 wei"}}
+    assert inspected["queued"] == {bob: {"3": f"{alice}: 0 wei + 5000000 gas × 0 wei"}}
 
 
 async def test_transaction_errors_use_geths_wording(rpc: Caller, node: LoneNode) -> None:
