@@ -23,5 +23,5 @@ by asking them, and `findings.py` compares what they say.
 
 `view.py`, `welcome.py` and `terminal.py` draw what `up` and `status` show, and `console.py` makes every command's
 console. `ports.py` finds free ports and the holders of others, and `lan.py` this machine's
-address in the local network.
+address in the local network. `program.py` names our program in hints.
 """

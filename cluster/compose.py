@@ -26,6 +26,7 @@ from chain.errors import CommandError
 from cluster import fault_injection
 from cluster.control import STOP_GRACE_S, Control, State
 from cluster.network import CONFIG_FILES, FILE, LOCAL, NetworkLayout, Process, parse
+from cluster.program import program
 
 ROOT = "/network"  # holds the folders of the processes, in every container
 LINKS = f"{ROOT}/{fault_injection.FILE}"
@@ -270,9 +271,8 @@ class ComposeProject(Control):
         verb, _, rest = words.partition(" ")
         if verb == "start" and not self.inspect(rest):
             verb = "up"
-        return (
-            f"`docker compose {VERBS[verb]} {rest}".rstrip() + "`" if verb in VERBS else f"`psephos {words} --compose`"
-        )
+        line = f"docker compose {VERBS[verb]} {rest}" if verb in VERBS else f"{program()} {words} --compose"
+        return f"`{line.rstrip()}`"
 
 
 def places_in_container(process: Process) -> dict[str, str | None]:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from chain.errors import CommandError
 from cluster.network import NODES, NetworkLayout
+from cluster.program import program
 from serving.experiments.link_faults import FILE, LinkFault, decode_faults, encode_faults, is_one_side
 
 __all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults"]
@@ -14,7 +15,7 @@ def check_faults(network: NetworkLayout, faults: Sequence[LinkFault]) -> None:
     if faults and not network.dev:
         raise CommandError(
             "this is not a development network, so its links cannot be cut or delayed: "
-            "`psephos up` with a new --data-dir makes one"
+            f"`{program()} up` with a new --data-dir makes one"
         )
     names = [node.name for node in network.of_kind(*NODES)]
     gateways = [gateway.name for gateway in network.of_kind("gateway")]
@@ -42,4 +43,4 @@ def parse_faults(text: str | bytes) -> list[LinkFault]:
     try:
         return decode_faults(text)
     except ValueError as error:
-        raise CommandError(f"{FILE} is damaged ({error}): `psephos heal` replaces it") from None
+        raise CommandError(f"{FILE} is damaged ({error}): `{program()} heal` replaces it") from None

@@ -9,7 +9,6 @@ import contextlib
 import json
 import logging
 import os
-import shlex
 import signal
 import subprocess  # nosec B404 # this module starts processes
 import sys
@@ -26,6 +25,7 @@ from cluster.fault_injection import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
 from cluster.ownership import Home, works_in, works_in_twin_of
 from cluster.ports import describe_pids, listeners, port_is_free
+from cluster.program import program
 from serving.disk.files import SHARED, delete, make_folder, write_atomically
 from serving.text.shell import shell_word
 
@@ -307,14 +307,7 @@ class ProcessTable(Control):
     def command_line(self, words: str) -> str:
         """The command `psephos WORDS` for this data directory, in backquotes, to show to the user."""
         is_default = self.data_dir == Path("data").resolve()
-        return f"`psephos {words}{'' if is_default else ' --data-dir ' + shell_word(self.data_dir)}`"
-
-    def _kill_command(self) -> str:
-        """A line that kills a validator from any folder: if possible not the first, whose JSON-RPC people use."""
-        installed = Path(sys.executable).with_name("psephos")
-        name = "validator-2" if (self.data_dir / "validator-2").is_dir() else "validator-1"
-        program = str(installed) if installed.exists() else "psephos"
-        return shlex.join([program, "kill", name, "--data-dir", str(self.data_dir)])
+        return f"`{program()} {words}{'' if is_default else ' --data-dir ' + shell_word(self.data_dir)}`"
 
     def advice(self, network: NetworkLayout, processes: Iterable[Process] | None = None) -> list[str]:
         if not any(self.alive(process.name) for process in network):
@@ -322,8 +315,8 @@ class ProcessTable(Control):
                 return [f"this network's processes are not run from here: see to them on {', '.join(hosts)}"]
             if used := [one.port for one in network if one.bind == LOCAL and not port_is_free(LOCAL, one.port)]:
                 pids = describe_pids(sorted({pid for port in used for pid in listeners(port)}))
-                other = f"but port {used[0]} is in use{pids}: if compose runs a network, see `psephos status --compose`"
-                return [*super().advice(network), other]
+                hint = f"if compose runs a network, see `{program()} status --compose`"
+                return [*super().advice(network), f"but port {used[0]} is in use{pids}: {hint}"]
         return super().advice(network, processes)
 
     def pid(self, name: str) -> int | None:
@@ -360,7 +353,7 @@ class ProcessTable(Control):
         raise CommandError(
             f"port {port}, which {process.name} needs, is used by another program{describe_pids(holders[port])}"
             f"{others}: stop that program, or choose another port with {self.command_line(f'up {option} …')}. If the "
-            "program is another Psephos network, `psephos down --data-dir …` or `docker compose down` stops it"
+            f"program is another Psephos network, `{program()} down --data-dir …` or `docker compose down` stops it"
             + (f". If that network's folder was deleted, `kill {pids}` does" if pids else "")
         )
 
@@ -385,7 +378,10 @@ class ProcessTable(Control):
             log_file.replace(log_file.with_suffix(".log.1"))
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
         ours = {"PYTHONPATH": path, "PSEPHOS_GATEWAY_STARTED_BY": "up"}
-        ours["PSEPHOS_GATEWAY_PAGES__KILL_COMMAND"] = self._kill_command()
+        # If possible, spare the first validator, whose JSON-RPC people use.
+        victim = "validator-2" if (self.data_dir / "validator-2").is_dir() else "validator-1"
+        kill = f"{program()} kill {victim} --data-dir {shell_word(self.data_dir)}"
+        ours["PSEPHOS_GATEWAY_PAGES__KILL_COMMAND"] = kill
         with log_file.open("ab") as output:
             output.write(f"--- psephos starts {process.name} at {time.strftime('%Y-%m-%dT%H:%M:%S%z')}\n".encode())
             output.flush()

@@ -26,7 +26,6 @@ from serving.monitoring.conditions import Code, has_code
 from serving.network.authorities import HTTPS
 from serving.process.interrupts import hangups_are_ignored
 from serving.settings import load_genesis
-from serving.text.shell import shell_word
 
 TICK_S = 1.0
 SIGNAL_POLL_S = 0.05
@@ -311,7 +310,7 @@ class Supervisor:
         data_dir = self.table.data_dir
         self.console.print(f"\nlogs: {data_dir / 'logs'}, or {self.table.command_line('logs -f')}", soft_wrap=True)
         if detach:
-            self._say(f"stop: psephos down --data-dir {shell_word(data_dir)}")
+            self._say(f"stop: {self.table.command_line('down')}")
         else:
             self._say(f"Ctrl-C stops everything; {self.table.command_line('up')} resumes this network.\n")
 

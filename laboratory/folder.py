@@ -1,15 +1,13 @@
 """The folder of a run (`--out`): its plan, its history and its report."""
 
 import json
-import os
 import shlex
-import shutil
-import sys
 from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from cluster.program import program
 from laboratory import page, report
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan
@@ -61,18 +59,7 @@ def _write(folder: Path, record: RunRecord, replay: str) -> report.ReportDocumen
 
 def command_line(*words: object) -> str:
     """`psephos WORDS`, to be pasted into a shell. A Path among the words is made absolute."""
-    return f"{_program()} " + shlex.join(str(word.absolute() if isinstance(word, Path) else word) for word in words)
-
-
-def _program() -> str:
-    """The words that the user types to run `psephos`."""
-    if given := os.environ.get("PSEPHOS_COMMAND"):  # by the service `tools`, whose host may have no Python
-        return given
-    program = Path(sys.argv[0])
-    if program.name != "psephos":  # as with `python -m psephos`
-        program = Path(sys.executable).with_name("psephos")
-    is_off_path = program.exists() and shutil.which("psephos") is None  # as after `make up`
-    return shlex.quote(str(program.absolute())) if is_off_path else "psephos"
+    return f"{program()} " + shlex.join(str(word.absolute() if isinstance(word, Path) else word) for word in words)
 
 
 def _fault_line(one: InjectedFault | SkippedFault, event: str, at_s: float) -> dict[str, Any]:

@@ -7,6 +7,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from chain.finality import quorum
+from cluster.program import program
 from gateway.elections.nullifier import ElectionKey
 from laboratory.chaos.attacks import verdict
 from laboratory.chaos.attacks.retries import Retries
@@ -44,7 +45,8 @@ class ChaosRecord(RunRecord):
                 "on blocks and consensus, say nothing about the time after that."
             )
         if len(load.gateway_urls) == 1:
-            self.notes.append("With one gateway, no reads at another could be compared: see `psephos up --gateways 2`.")
+            hint = f"see `{program()} up --gateways 2`"
+            self.notes.append(f"With one gateway, no reads at another could be compared: {hint}.")
         ending = (
             "At the end all processes were killed at once, and every answer was compared with every validator's disk."
         )

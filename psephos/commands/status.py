@@ -188,7 +188,8 @@ def _watch(look: Callable[[], Report], heading: str, console: Console, interval_
                 exit_code = report.exit_code()
                 pace.note(report.health, began_s)
                 table = live_table(_brief(report.rows), pace)
-                live.update(Group(Text(heading), report.summary, "", table, "", *report.notes(), hint), refresh=True)
+                notes = [Text(one.plain.replace(": `", ":\n`")) for one in report.notes()]  # keeps a command unwrapped
+                live.update(Group(Text(heading), report.summary, "", table, "", *notes, hint), refresh=True)
                 time.sleep(max(0.0, began_s + interval_s - time.monotonic()))
     except KeyboardInterrupt:
         return exit_code

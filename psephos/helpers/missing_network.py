@@ -7,6 +7,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from cluster.compose import ROOT, VERBS, ComposeProject
 from cluster.network import FILE, NetworkLayout
+from cluster.program import program
 from psephos.helpers.target import find_configs
 from serving.text.shell import shell_word
 
@@ -27,7 +28,7 @@ def advice_without_network(options: argparse.Namespace) -> str:
             f"{missing}, and this container has only one process: {f'give {ways}' if ways else f'outside, {outside}'}"
         )
     if configs := find_configs(options.data_dir):
-        instead = f"give {ways}" if ways else "use `systemctl`, or `psephos status`"
+        instead = f"give {ways}" if ways else f"use `systemctl`, or `{program()} status`"
         return f"{missing}, but this host has a process of one, in {next(iter(configs)).resolve().parent}: {instead}"
     if options.data_dir == Path("data"):
         try:
@@ -38,7 +39,7 @@ def advice_without_network(options: argparse.Namespace) -> str:
     remote = f". For a network that runs elsewhere, give {ways}" if ways else ""
     if options.data_dir.is_file() or any(options.data_dir.glob("*")):  # `up` would refuse it
         return f"{missing}, but other files. A network's folder has {FILE}{remote}"
-    return f"{missing} yet: `psephos up --data-dir {shell_word(options.data_dir)}` makes one{remote}"
+    return f"{missing} yet: `{program()} up --data-dir {shell_word(options.data_dir)}` makes one{remote}"
 
 
 def _lacks(options: argparse.Namespace, name: str) -> bool:

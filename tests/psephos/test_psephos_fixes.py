@@ -7,6 +7,7 @@ import pytest
 
 from chain.finality import MessageKind, Statement
 from chain.genesis import domain_of
+from cluster.program import program
 from light.following.overrides import read_overrides
 from node.consensus.guard import Resumption, replay
 from node.storage.guardfile import GuardFile
@@ -144,7 +145,7 @@ def test_listing_members_without_a_reachable_node_says_why_it_fails(
 ) -> None:
     data_dir = str(folder.parent)
     assert main(["validators", "list", "--data-dir", data_dir]) == 1
-    assert f"`psephos up --data-dir {data_dir}` starts it. Or name a node with --rpc" in capsys.readouterr().err
+    assert f"`{program()} up --data-dir {data_dir}` starts it. Or name a node with --rpc" in capsys.readouterr().err
     assert main(["gateways", "list", "--rpc", "http://127.0.0.1:1", "--data-dir", data_dir]) == 1
     assert "no answer from http://127.0.0.1:1" in capsys.readouterr().err
 

@@ -15,7 +15,7 @@ from tests.support.cluster.organiser import in_process
 @pytest.mark.parametrize(
     ("place", "words", "advice"),
     [
-        ("host", "status", "`psephos up --data-dir data` makes one"),
+        ("host", "status", "psephos up --data-dir data` makes one"),
         ("host", "status --compose", "needs the command `docker`"),
         ("host", "chaos --compose --attack all", "--attack does not work with --compose"),
         ("host", "election list", "runs elsewhere, give --gateway URL"),

@@ -3,6 +3,7 @@
 import io
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from rich.console import Console
@@ -11,7 +12,7 @@ from cluster.creation import create
 from cluster.network import Ports, local_network
 from cluster.probe import Health
 from psephos.cli import main
-from psephos.commands.status import GrowthRate, Report, live_table
+from psephos.commands.status import GrowthRate, Report, _watch, live_table
 
 
 @pytest.fixture
@@ -112,3 +113,11 @@ def test_it_fails_if_a_gateway_cannot_store_records(
     report = Report([], {"gateway": Health(level=1), "gateway-2": Health(level=level)}, True, [])
     monkeypatch.setattr("psephos.commands.status._look_here", lambda *_: report)
     assert main(["status", "--json", "--data-dir", str(data_dir)]) == code
+
+
+def test_the_live_view_keeps_a_suggested_command_on_one_line() -> None:
+    command = "`/home/annabel/code/psephos/.venv/bin/psephos start validator-2`"
+    report = Report([], {}, True, [], (f"validator-2 is not running: {command} starts it",))
+    screen = io.StringIO()
+    _watch(Mock(side_effect=[report, KeyboardInterrupt]), "", Console(file=screen, width=80), 0)
+    assert command in screen.getvalue()

@@ -18,6 +18,7 @@ from chain.errors import CommandError
 from cluster.creation import create
 from cluster.network import NetworkLayout, Ports, local_network
 from cluster.processes import ProcessTable
+from cluster.program import program
 from gateway.elections.nullifier import ElectionKey
 from laboratory.bench.chart import Band, Curve, Panel, draw
 from laboratory.chaos.chaos import Chaos
@@ -150,7 +151,7 @@ def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) ->
     assert psephos("init").returncode == 0
     idle = psephos("chaos", "--duration", "5")
     assert idle.returncode == 1
-    assert "the network is not running: `psephos up --data-dir" in idle.stderr
+    assert f"the network is not running: `{program()} up --data-dir" in idle.stderr
     assert "--duration 1: must be at least 5" in psephos("chaos", "--duration", "1").stderr
     assert "--faults meteor: expected a comma-separated list" in psephos("chaos", "--faults", "meteor").stderr
 
