@@ -1,6 +1,7 @@
 """Runs every command of the README as written, on a network with the test's own ports."""
 
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -17,6 +18,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.essential]
 # The network in docker-compose.yml is checked by scripts/compose-check.sh.
 BENCH = ".venv/bin/psephos bench votes --mode batch"
 ELSEWHERE = {"make up", "docker compose up", "make test", BENCH}
+CHAOS = ".venv/bin/psephos chaos --plan dead-proposer"
+AFTER_MAKE_UP = ENVIRONMENT | {"PATH": os.defpath, "PSEPHOS_COMMAND": ""}  # no `psephos` is on this PATH
 
 
 def blocks() -> list[tuple[str, str]]:
@@ -27,8 +30,10 @@ def blocks() -> list[tuple[str, str]]:
 
 
 def commands() -> list[str]:
-    """The shell commands, one item each, with continued lines joined and comments removed."""
-    lines = "".join(body for language, body in blocks() if language == "").replace("\\\n", " ")
+    """The shell commands in order, with ours that stand within sentences. Lines are joined, and comments removed."""
+    text = (ROOT / "README.md").read_text()
+    found = re.findall(r"^```(\w*)\n(.*?)^```$|`(\.venv/bin/psephos [^`]*)`", text, re.MULTILINE | re.DOTALL)
+    lines = "\n".join(body or inline for language, body, inline in found if not language).replace("\\\n", " ")
     joined = re.sub(r"(\{[^}]*?)\n\s*([^}]*\})", r"\1 \2", lines)
     return [re.sub(r"\s+#.*", "", line).strip() for line in joined.splitlines() if line.strip()]
 
@@ -44,10 +49,14 @@ def run(cluster: Cluster, line: str) -> str:
     return done.stdout
 
 
-def test_readme_commands_work(cluster: Cluster) -> None:
+@pytest.mark.parametrize(
+    "left_out", [pytest.param({CHAOS}, id="quick"), pytest.param(set(), id="whole", marks=pytest.mark.slow)]
+)
+def test_readme_commands_work(cluster: Cluster, left_out: set[str]) -> None:
+    cluster.environment = AFTER_MAKE_UP
     cluster.up()
     outputs = {}
-    for line in (line for line in commands() if line not in ELSEWHERE):
+    for line in (line for line in commands() if line not in ELSEWHERE | left_out):
         outputs[line] = run(cluster, line)
         if "psephos kill" in line:
             body, url = {"voter_id": "bob", "election_id": 1, "choice": 1}, f"{cluster.gateway_url}/api/votes/submit"
@@ -64,6 +73,14 @@ def test_readme_commands_work(cluster: Cluster) -> None:
     assert "validator-3" in next(output for line, output in outputs.items() if line.endswith("status"))
     until(lambda: all(row["healthy"] for row in cluster.status().values()), 60, "all five are well again")
     run_python_examples(cluster)
+    check_hints("".join(outputs.values()))
+
+
+def check_hints(printed: str) -> None:
+    """No hint needs `psephos` on the PATH, and a shell runs the hint of `partition`."""
+    assert not re.findall(r"(?:`|: +)psephos .*", printed)
+    (heal,) = re.findall(r"`(.*)` restores all links", printed)
+    subprocess.run(["sh", "-c", heal], env=AFTER_MAKE_UP, capture_output=True, timeout=60, check=True)
 
 
 def run_python_examples(cluster: Cluster) -> None:
@@ -82,7 +99,7 @@ def run_python_examples(cluster: Cluster) -> None:
 
 
 def test_readme_still_has_the_commands_that_other_tests_cover() -> None:
-    assert set(commands()) >= ELSEWHERE
+    assert set(commands()) >= ELSEWHERE | {CHAOS}
     assert command("up")[-1] == "up"
     assert build_parser().parse_args(BENCH.split()[1:]).mode == "batch"
 
