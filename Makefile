@@ -27,7 +27,7 @@ help:
 	@echo "make sim      simulate whole networks with faults, from new seeds (or ARGS='--seeds 1000 --from 0')"
 	@echo "make search   try every order of messages, timeouts and restarts at one height (ARGS=--short: about a minute)"
 	@echo "make mutants  disable each refusal of the checkers, and put bugs into the code: vectors and simulator must notice"
-	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage, and run the property tests, from a new seed (ARGS='--seconds 600')"
+	@echo "make fuzz     fuzz framing, codecs, JSON-RPC and the native contracts, and run the property tests, from a new seed (ARGS='--seconds 600')"
 	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
 	@echo "make bench-peers    send the same transactions and reads to psephos and to anvil (needs Node.js 20)"
 	@echo "make reference  write the generated pages of docs/reference"

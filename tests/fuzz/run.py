@@ -1,5 +1,6 @@
 """`make fuzz` runs libFuzzer (through atheris) on each target in turn. Code coverage guides the choice of inputs.
-Then it runs the property tests. Unlike `make test`, it generates a new seed each time, and prints it.
+The target `contracts` has a fuzzer of its own (contracts.py), and gets ten times as long as each other target.
+Then the property tests run. Unlike `make test`, this command generates a new seed each time, and prints it.
 
 An input that causes a crash is saved in --folder, and the command to replay it is printed. When you fix the bug, add
 that input to tests/data/fuzz/TARGET/, so that the test suite runs it as a regression test.
@@ -29,6 +30,7 @@ NAMES = (
     "frames", "handshake", "identity", "messages", "payloads", "rlp", "transactions", "records", "json", "guard",
     "jsonrpc", "parameters", "packed", "ballots", "archives", "definitions",
 )  # fmt: skip
+CONTRACTS = "contracts"
 console = Console(highlight=False, markup=False, soft_wrap=True)
 
 
@@ -37,17 +39,33 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="make fuzz", description=__doc__)
     parser.add_argument("--seconds", type=int, default=10, help="time to spend on each target (default: 10)")
     parser.add_argument("--folder", type=Path, default=ROOT / ".fuzz", help="folder for inputs that reach new code")
-    parser.add_argument("--target", choices=NAMES, action="append", help="fuzz only this target; may be repeated")
+    parser.add_argument(
+        "--target", choices=(*NAMES, CONTRACTS), action="append", help="fuzz only this target; may be repeated"
+    )
     parser.add_argument("--seed", type=int, default=secrets.randbelow(2**31) + 1, help="default: a new one")
     parser.add_argument("--no-properties", action="store_true", help="skip the property tests, as --target does")
     parser.add_argument("--play", type=Path, metavar="FILE", help="run --target once with this file as input")
     options = parser.parse_args(arguments)
-    names = tuple(options.target or NAMES)
+    names = [name for name in options.target or NAMES if name != CONTRACTS]
     if options.play:
+        if not names:
+            parser.error("--play: the target `contracts` saves no files. Its finding names the command that repeats it")
         _targets()[names[0]].check(options.play.read_bytes())
         console.print(f"{names[0]}: {options.play} passes")
         return 0
     console.print(f"seed {options.seed}; to use it again: --seed {options.seed}")
+    passed = []
+    if names:
+        passed.append(_targets_hold(names, options))
+    if not options.target or CONTRACTS in options.target:
+        passed.append(_contracts_hold(10 * options.seconds, options.seed))
+    if not options.target and not options.no_properties:
+        passed.append(_properties_hold(options.seed))
+    return 0 if all(passed) else 1
+
+
+def _targets_hold(names: list[str], options: argparse.Namespace) -> bool:
+    """Run libFuzzer on these targets."""
     import atheris
 
     packages = ["merkle", "chain", "light", "node", "bootnode", "gateway"]
@@ -60,8 +78,13 @@ def main(arguments: list[str] | None = None) -> int:
     if crashed:
         console.print(f"crashed: {', '.join(crashed)}; the bytes are in {options.folder}, named after their target")
         console.print("play them again: .venv/bin/python -m tests.fuzz.run --target TARGET --play FILE")
-    holds = options.no_properties or options.target or _properties_hold(options.seed)
-    return 0 if holds and not crashed else 1
+    return not crashed
+
+
+def _contracts_hold(seconds: int, seed: int) -> bool:
+    """Fuzz the contracts in a new process, which atheris does not slow down."""
+    command = [sys.executable, "-m", "tests.fuzz.contracts", f"--seconds={seconds}", f"--seed={seed}"]
+    return not subprocess.run(command, cwd=ROOT, check=False).returncode
 
 
 def _properties_hold(seed: int) -> bool:

@@ -33,7 +33,7 @@ def execute(chain: Chain, entry: Document) -> Document:
     """Give the block of an entry to `chain`, as to a validator. Returns the fields that describe the outcome."""
     chain.override = tuple(map(hexes.parse_data, entry["override"])) if "override" in entry else None
     try:
-        executed = chain.check(_block_of(entry))
+        executed = chain.check(block_of(entry))
     except (InvalidBlock, InvalidTransaction) as error:
         return {"refused": _cause(str(error))}
     if not entry.get("sideBlock"):
@@ -59,7 +59,8 @@ def first_difference(case: Document) -> str | None:
     return None
 
 
-def _block_of(entry: Document) -> Block:
+def block_of(entry: Document) -> Block:
+    """The block of an entry. Raises InvalidBlock or InvalidTransaction if it cannot be decoded."""
     parts: Any = rlp.decode(bytes.fromhex(entry["rlp"][2:]))
     header, transactions, _uncles = parts
     # A legacy transaction is a list, and a typed one is a byte string (EIP-2718).
@@ -94,7 +95,7 @@ def _outcome(executed: Executed) -> Document:
 
 def _rebuilt(chain: Chain, entry: Document) -> Document:
     """The outcome of a wrongly refused block's transactions. A refusal alone would not tell which of them differs."""
-    block = _block_of(entry)
+    block = block_of(entry)
     chain.now = block.header.timestamp
     executed = chain.build(block.transactions, block.header.miner)
     return _outcome(executed) if len(executed.receipts) == len(block.transactions) else {}
