@@ -30,9 +30,9 @@ from light.checking.validator_sets import ValidatorSets
 from light.reading.definitions import ProvenElection, ProvenTally, TrusteeProgress
 from light.reading.rolls import Voters
 from serving.disk.files import sync_file, write_atomically
-from serving.monitoring.warnings import WriteTimer
+from serving.monitoring.warnings import DISK_STALLED, SLOW_WRITE_S, WriteTimer
 from serving.process.batcher import Batcher
-from serving.process.tasks import in_thread
+from serving.process.tasks import in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -203,14 +203,21 @@ class VerifiedState:
         return tally
 
     async def save(self) -> None:
-        """Make all changes durable. Raises OSError.
+        """Make all changes durable. Raises OSError if the disk fails or stalls.
 
         Calls that arrive during a write are combined into a single follow-up write.
         """
         if self._path is None:
             for table in self._tables:
                 table.changed.clear()
-        elif (error := await self._saves.add().result()) is not None:
+            return
+        saving = self._saves.add()
+        has_ended = False
+        while not has_ended:
+            if self.writes.is_stalled():  # the write goes on, but readers must not pile up behind it
+                raise TimeoutError(DISK_STALLED)
+            has_ended = await wait_at_most(SLOW_WRITE_S, saving.result())
+        if (error := await saving.result()) is not None:
             raise error
 
     async def _save(self, _: list[None]) -> OSError | None:

@@ -85,3 +85,11 @@ async def test_the_level_is_scraped_while_the_disk_does_not_tell_its_free_space(
         assert b"psephos_disk_free_bytes{" not in page.text()
         await fill(page, gateway, app[CALLS], app[GUARD])
         assert b"psephos_disk_free_bytes{" in page.text()
+
+
+async def test_results_are_served_while_the_verified_state_cannot_be_saved(network: Network) -> None:
+    async with network.gateway() as (_, api):
+        assert (await api.vote("ann", wait=20)).status_code == 200
+        with stalled("light.reading.state.VerifiedState._write"):
+            for _attempt in ("while the stall begins", "during it"):
+                assert (await api.get("/api/votes/results", election_id=1)).json()["total"] == 1
