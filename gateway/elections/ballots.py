@@ -432,6 +432,8 @@ class BallotKind(Kind[Ballot]):
         was_cast = pending.data.startswith(CAST_BATCH)  # else another call stood in for the ballots: see `pack`
         if not was_cast or refusal.name == "UnknownElection":
             if not await self.queries.ask(partial(self._elections.ensure, election)):
+                if self._elections.creations.is_unjudged(election):  # the organiser can repeat it after a fix
+                    return [step for entry in entries for step in self.on_refused(entry, refusal)]
                 return [Reject(entries, Refusal.of_error("UnknownElection", election))]
             return [Resend(pending, refusal) if was_cast else Enqueue(entries)]
         if refusal.name == "ElectionNotOpen":

@@ -39,7 +39,7 @@ class Creations:
     def add(self, id_: int, call: Entry[CallRecord]) -> None:
         """Note a call that is new, or was read from the journal. Of two calls with one id, the first will succeed."""
         earlier = self._calls.get(id_)
-        if call.refusal is None and (earlier is None or earlier.refusal is not None):
+        if earlier is None or earlier.refusal is not None:
             self._calls[id_] = call
             self._papers.pop(id_, None)
 
@@ -56,6 +56,11 @@ class Creations:
     def is_pending(self, id_: int) -> bool:
         """Whether the chain has not decided on this gateway's creation of an election yet."""
         return id_ in self._calls and self._calls[id_].pending
+
+    def is_unjudged(self, id_: int) -> bool:
+        """Whether the creation was refused without a reason from the contract, as happens if it meets a bug."""
+        refusal = self._calls[id_].refusal if id_ in self._calls else None
+        return refusal is not None and refusal == Refusal.unnamed(refusal.words)
 
     def paper(self, id_: int) -> Paper | None:
         """The ballot paper of an election whose creation is in the journal, and was not refused; otherwise None."""

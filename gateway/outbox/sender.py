@@ -605,5 +605,6 @@ class Sender:
             queue.wake.set()
         if sent.pending.entries:
             self._listener.on_refused(sent.pending, Refusal.unnamed(words))
-        if self._in_flight and max(self._in_flight) > sent.transaction.nonce:
+        # A refused empty transfer would only be refused again at once. `_resync_nonces` fills its hole later.
+        if sent.pending.data and max(self._in_flight, default=-1) > sent.transaction.nonce:
             self._fill_holes()

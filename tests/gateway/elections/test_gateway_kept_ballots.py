@@ -115,3 +115,22 @@ async def test_an_older_releases_mark_still_counts(network: Network, first: Site
     await close(first, 1)
     await close(first, 2)
     assert [await outcome(first, id_) for id_ in (1, 2)] == [("complete", 1), ("timed-out", 0)]
+
+
+@on_two_gateways
+async def test_ballots_outlast_the_refusal_of_their_creation(network: Network, first: Site, second: Site) -> None:
+    election = {"election_id": 2, "title": MARK.decode(), "options": ["a", "b"], "kinds": "sealed"}
+    await first.cut_off()
+    assert (await first.api.post("/api/elections", election)).status_code == 202
+    assert await vote(first, "ann", b"innocent") == "pending"
+    with refusing():
+        first.reach(3)
+        await until(lambda: first.gateway.ballots.kept, "the ballot is kept", WITHIN_S)
+    await first.stop()
+    await start(first)
+    await until(lambda: first.gateway.ballots.kept, "a restart before the creation keeps it, too", WITHIN_S)
+    await create(first, 2, title=MARK.decode(), kinds="sealed")
+    await first.kill()
+    await start(first)
+    await close(first, 2)
+    assert await outcome(second, 2) == ("complete", 1)

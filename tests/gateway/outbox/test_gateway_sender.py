@@ -76,6 +76,10 @@ async def test_only_a_quorums_refusal_resets_the_back_offs() -> None:
         sender._note_responses(validator, [first], [ValidatorRefusal(-32000, "a bug", None)])
         assert send(1_000) is is_reset
     assert send(1_000 + queue._resend_s)
+    filler = sender._in_flight[0]
+    for validator in validators:
+        sender._note_responses(validator, [filler], [ValidatorRefusal(-32000, "a bug", None)])
+    assert list(sender._in_flight) == [1], "a refused empty transfer is not sent again at once"
 
 
 @pytest.mark.parametrize("reason", [*NotAdmitted, "insufficient funds"])
