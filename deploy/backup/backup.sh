@@ -6,8 +6,9 @@ set -euo pipefail
 : "${GATEWAYS?expected the hosts of the gateways, like \"host-5 host-6\", in /etc/psephos/backup.env}"
 : "${KEEP:=7}" "${FILES_MIB:=16}" "${ARCHIVES:=/var/backups/psephos}" "${METRICS:=/var/lib/prometheus/node-exporter}"
 RESERVE_KIB=1048576 # with less free space, a node refuses outsiders' transactions
-# A line of `tar -tv`: the mode, owner, size, date, time and name.
-CHAIN_MEMBER='^[-d](\S+ +){3}\d+-\d\d-\d\d \S+ backups/latest/(backup\.json|chain(/\w[\w.-]*)*/?)$'
+# A line of `tar -tv`: the mode, owner, size, date, time and name. Root unpacks it, so no file may be setuid or setgid.
+PLAIN_MEMBER='^(-[-rwx]{9}|d\S+) '
+CHAIN_MEMBER=$PLAIN_MEMBER'(\S+ +){2}\d+-\d\d-\d\d \S+ backups/latest/(backup\.json|chain(/\w[\w.-]{0,99}){0,2}/?)$'
 # Reads paths, and prints links in them that leave their process's folder, such as validator/node.key -> /etc/shadow.
 FIND_LEAVING_LINKS='while read -r path; do find -L "$path" -xtype l \
     ! -exec sh -c "realpath -m --relative-base=\"\$0\" \"\$1\" | grep -qzv ^/" "${path%%/*}" {} \; -print -quit; done'
@@ -70,8 +71,8 @@ save_files() {
     on "$1" 'tar --hard-dereference -chzT -' <<< "$files" > .incoming/newest
     # A gateway erases an election's key after the election, so no archive but the newest may have it.
     on "$1" 'tar --hard-dereference --exclude=election-keys -chzT -' <<< "$files" > .incoming/dated
-    check_archive "$1" .incoming/newest "$files_kib" '^[-d]' "keys and settings"
-    check_archive "$1" .incoming/dated "$files_kib" '^[-d]' "keys and settings"
+    check_archive "$1" .incoming/newest "$files_kib" "$PLAIN_MEMBER" "keys and settings"
+    check_archive "$1" .incoming/dated "$files_kib" "$PLAIN_MEMBER" "keys and settings"
     listed=$(tar -tzf .incoming/newest)
     for needed in '[^/]*\.key' genesis.json "${@:4}"; do
         grep -qx "$2/$needed" <<< "$listed" || fail "$1 has no file that matches $2/$needed"

@@ -9,7 +9,7 @@ from typing import Annotated, BinaryIO
 import msgpack
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from chain import hexes
+from chain import hexes, keyspace
 from chain.block import Header
 from chain.errors import CommandError, LedgerError, PeerError
 from chain.finality import InvalidCertificate, verify_certificate
@@ -90,6 +90,8 @@ def copy_entries(source: Path, target: Path) -> None:
     try:
         with closing(LevelDB(source)) as foreign, closing(LevelDB(target)) as own:
             for key, value in foreign.scan(b"\x00", b"\xff"):
+                if key.startswith(keyspace.EVIDENCE):  # no block vouches for it, so no check would find a forgery
+                    continue
                 piece[key] = value
                 size += len(key) + len(value)
                 if size >= _PIECE_BYTES:

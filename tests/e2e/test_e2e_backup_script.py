@@ -245,7 +245,8 @@ def test_a_host_cannot_write_escape_codes_on_the_terminal(host: Path, tmp_path: 
 @pytest.mark.parametrize(
     ("name", "mtime"),
     [
-        pytest.param("backups/latest/chain/" + "a" * 12_000_000 + "!", 0, id="grep gives up"),
+        pytest.param("backups/latest/chain/" + "a" * 12_000_000 + "!", 0, id="megabytes long"),
+        pytest.param("backups/latest/chain/" + "a" * 300, 0, id="too long to unpack"),
         pytest.param("validator/x backups/latest/chain/a", 1 << 60, id="tar prints no date"),
     ],
 )
@@ -275,3 +276,11 @@ def test_a_checks_error_is_no_pass(host: Path, tmp_path: Path, tool: str, condit
     failing = f'if [[ {condition} ]]; then command -p {tool} "$@" > /dev/null; exit 2; fi'
     install(tmp_path / tool, f'#!/bin/bash\n{failing}\ncommand -p {tool} "$@"\n')
     assert cause in back_up(tmp_path, 1, **ONLY_A)
+
+
+def test_no_setuid_file_is_saved(host: Path, tmp_path: Path) -> None:
+    (host / "validator/node.key").chmod(0o4755)
+    extra = tarfile.TarInfo("backups/latest/chain/shell")
+    extra.mode = 0o4755
+    offer_chain(host, 5, extra=extra)
+    assert back_up(tmp_path, 1, **ONLY_A).count("break-in") == 2

@@ -293,6 +293,23 @@ def test_a_full_disk_is_not_blamed_on_the_backup(
     assert "refused" not in told
 
 
+def forge_checksums(backup: Path) -> None:
+    manifest = json.loads((backup / "backup.json").read_text()) | {"files": {}}
+    for path in backup.glob("chain/*"):
+        with path.open("rb") as file:
+            manifest["files"][path.name] = checksum(file).model_dump()
+    (backup / "backup.json").write_text(json.dumps(manifest))
+
+
+def test_evidence_is_not_restored(backup: Path) -> None:
+    true = contents(backup / "chain")
+    with closing(LevelDB(backup / "chain")) as database:
+        database.write({keyspace.EVIDENCE + bytes(33): b"forged"})
+    forge_checksums(backup)
+    assert restore(backup) == 0
+    assert contents(backup.parent / "node/chain") == true
+
+
 def test_crafted_files_cannot_hide_an_entry_until_after_the_check(backup: Path) -> None:
     """LevelDB numbers its writes, and hides those above the last number in its MANIFEST, until it reaches them."""
     true = contents(backup / "chain")
@@ -304,11 +321,7 @@ def test_crafted_files_cannot_hide_an_entry_until_after_the_check(backup: Path) 
     edit = b"\x01\x04\xff\x7f"  # a whole record: the last number is 16,383
     with next(backup.glob("chain/MANIFEST-*")).open("ab") as edits:
         edits.write(struct.pack("<IH", _masked_crc(edit), 3) + edit)
-    manifest = json.loads((backup / "backup.json").read_text()) | {"files": {}}
-    for path in backup.glob("chain/*"):
-        with path.open("rb") as file:
-            manifest["files"][path.name] = checksum(file).model_dump()
-    (backup / "backup.json").write_text(json.dumps(manifest))
+    forge_checksums(backup)
     assert restore(backup) == 0
     assert verify(backup.parent / "node") == 0
     with closing(LevelDB(backup.parent / "node/chain")) as database:
