@@ -137,7 +137,12 @@ async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None
     found = {family.name: family for family in text_string_to_metric_families(page.text().decode())}
     empty = [name for name, family in found.items() if not family.samples]
     # The metrics listener fills the first of these, and the service the others.
-    assert empty == ["psephos_event_loop_lag_seconds", "psephos_fork_detected", "psephos_trustee_share_missing"]
+    assert empty == [
+        "psephos_event_loop_lag_seconds",
+        "psephos_fork_detected",
+        "psephos_trustee_share_missing",
+        "psephos_contained_bugs",
+    ]
 
     def value(name: str, **labels: str) -> float:
         (sample,) = (one for one in found[name].samples if labels.items() <= one.labels.items())
