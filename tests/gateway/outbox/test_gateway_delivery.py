@@ -260,7 +260,7 @@ async def test_election_creation_is_retried_while_no_validator_answers(
         return False
 
     chain = RevertingChain(ELECTIONS_ABI.revert("UnknownElection", 1).data)
-    outbox, _ = await make_outbox(elections=SimpleNamespace(ensure=make), chain=chain)
+    outbox, _ = await make_outbox(elections=SimpleNamespace(ensure=make, creations=Creations()), chain=chain)
     delivery, entries = outbox.delivery, await add_durably(outbox, *map(make_ballot, range(4)))
     await failed(delivery, entries, ELECTIONS)
     await until(lambda: outbox.pending_count == 0, "their end is known")
