@@ -4,6 +4,7 @@ import asyncio
 import hmac
 import json
 import logging
+import re
 import time
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable
@@ -15,7 +16,7 @@ from chain.errors import describe
 from gateway.anchors import callback_files as files
 from gateway.anchors.callback_files import Callback, Ended
 from gateway.config import CallbacksConfig
-from gateway.messages.problems import Conflict, Forbidden, Problem, Unavailable, not_valid
+from gateway.messages.problems import Conflict, Forbidden, Invalid, Problem, Unavailable, not_valid
 from gateway.messages.responses import CallbackResponse
 from gateway.outbox.entry import require_responsive_disk
 from light.checking.identifiers import batch_text
@@ -25,7 +26,7 @@ from serving.monitoring.warnings import WriteTimer
 from serving.network.authorities import HTTPS
 from serving.network.endpoint import Endpoint
 from serving.process.tasks import BackgroundTasks, in_thread
-from serving.text.urls import describe_status, without_password
+from serving.text.urls import describe_status
 
 if TYPE_CHECKING:
     import httpx
@@ -47,6 +48,7 @@ CALLBACK_EXISTS = (
     "The anchor stands, but this callback_url was not stored: an API key of another name has asked for this batch's "
     "callback, and that is not delivered yet. Leave out callback_url, and ask GET /v1/anchor/{batch_id} instead."
 )
+_UNCALLABLE = re.compile(r"^ |[\x00-\x1f\x7f]")  # `urlsplit` lets these pass, but httpx, which calls, does not
 _PORTS = {"http": 80, "https": 443}
 
 
@@ -104,17 +106,11 @@ class Callbacks:
 
     def check(self, url: str) -> None:
         """Raise Invalid if this URL cannot be called, or Forbidden if a callback may not go there."""
-        import httpx
-
         try:
             parts = urlsplit(url)
             port = parts.port or _PORTS.get(parts.scheme, 0)
-            # `urlsplit` skips leading spaces and some control characters. httpx, which makes the call, does not.
-            is_valid = httpx.URL(url).scheme == parts.scheme
-        except (ValueError, httpx.InvalidURL):
-            is_valid = False
-        if not is_valid:
-            raise not_valid("callback_url", without_password(url), "a URL without spaces or control characters")
+        except ValueError:
+            raise Invalid("not-valid", "callback_url is not a valid URL.") from None
         host = (parts.hostname or "").lower()
         usual = port == _PORTS.get(parts.scheme)
         plain = not (parts.username or parts.password or parts.fragment) and len(url) <= URL_BYTES_MAX
@@ -122,6 +118,8 @@ class Callbacks:
         if parts.scheme not in _PORTS or not plain or not allowed:
             detail = "callback_url must be an http or https URL whose host is in this gateway's `callbacks.hosts`."
             raise Forbidden("callback-not-allowed", detail)
+        if _UNCALLABLE.search(url):
+            raise not_valid("callback_url", url, "a URL without leading spaces or control characters")
 
     def __len__(self) -> int:
         """The number of callbacks that are still to be sent."""

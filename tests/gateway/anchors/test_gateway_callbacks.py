@@ -430,10 +430,12 @@ async def test_a_url_that_cannot_be_called_is_refused(network: Network) -> None:
     urls = [f"{before}http://allowed.test/" for before in " \t\0"]
     urls += [f"http://allowed.test/{after}" for after in "\n\r\x7f"]
     async with network.gateway(callbacks=settings(network, "allowed.test")) as (gateway, api):
-        for url in (*urls, "ht\ttp://allowed.test/", "http://allowed\n.test/", " http://ann:secret@allowed.test/"):
+        for url in (*urls, "ht\ttp://allowed.test/", "http://allowed\n.test/"):
             response = await api.post("/v1/anchor", body(uuid.uuid4(), url))
             assert response.status_code == 422, url
             assert "callback_url" in response.json()["detail"]
-            assert "secret" not in response.text
+        for url in ("\x1a", " http://other.test/", " http://ann:secret@allowed.test/"):  # as in earlier releases
+            response = await api.post("/v1/anchor", body(uuid.uuid4(), url))
+            assert (response.status_code, "secret" in response.text) == (403, False)
         assert gateway.outbox.pending_count == 0
         gateway.callbacks.check("HTTP://allowed.test/grüne Kanne")  # httpx escapes this path
