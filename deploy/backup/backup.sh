@@ -7,7 +7,8 @@ set -euo pipefail
 : "${KEEP:=7}" "${FILES_MIB:=16}" "${ARCHIVES:=/var/backups/psephos}" "${METRICS:=/var/lib/prometheus/node-exporter}"
 RESERVE_KIB=1048576 # with less free space, a node refuses outsiders' transactions
 # A line of `tar -tv`: the mode, owner, size, date, time and name. Root unpacks it, so no file may be setuid or setgid.
-PLAIN_MEMBER='^(-[-rwx]{9}|d\S+) '
+# Nor may a folder, since tar lists a sparse file as a folder if its name ends in "/". So hosts pack with --mode=g-s.
+PLAIN_MEMBER='^[-d][-rwx]{8}[-xtT] '
 CHAIN_MEMBER=$PLAIN_MEMBER'(\S+ +){2}\d+-\d\d-\d\d \S+ backups/latest/(backup\.json|chain(/\w[\w.-]{0,99}){0,2}/?)$'
 # Reads paths, and prints links in them that leave their process's folder, such as validator/node.key -> /etc/shadow.
 FIND_LEAVING_LINKS='while read -r path; do find -L "$path" -xtype l \
@@ -68,9 +69,9 @@ save_files() {
     files=$(on "$1" 'rm -rf .backup; ls -d */*' | grep -E "$patterns" | grep -v -e "^$3" -e ^backups/)
     links=$(on "$1" "$FIND_LEAVING_LINKS" <<< "$files")
     [ -z "$links" ] || fail "$1 has a link that leaves its folder: $links. Put the file itself in its place"
-    on "$1" 'tar --hard-dereference -chzT -' <<< "$files" > .incoming/newest
+    on "$1" 'tar --mode=g-s --hard-dereference -chzT -' <<< "$files" > .incoming/newest
     # A gateway erases an election's key after the election, so no archive but the newest may have it.
-    on "$1" 'tar --hard-dereference --exclude=election-keys -chzT -' <<< "$files" > .incoming/dated
+    on "$1" 'tar --mode=g-s --hard-dereference --exclude=election-keys -chzT -' <<< "$files" > .incoming/dated
     check_archive "$1" .incoming/newest "$files_kib" "$PLAIN_MEMBER" "keys and settings"
     check_archive "$1" .incoming/dated "$files_kib" "$PLAIN_MEMBER" "keys and settings"
     listed=$(tar -tzf .incoming/newest)
@@ -115,7 +116,7 @@ save_chain() {
     ((most_kib > 0)) || fail "$PWD has less than $RESERVE_KIB KiB free, and so no room for a chain. Free some space"
     on "$1" 'trap "rm -rf .backup" EXIT
         psephos backup .backup/backups/latest --node validator >&2
-        tar -czC .backup backups/latest/backup.json backups/latest/chain' 5h "$most_kib" > .incoming/chain
+        tar --mode=g-s -czC .backup backups/latest/backup.json backups/latest/chain' 5h "$most_kib" > .incoming/chain
     # Other hosts unpack this archive beside their own keys and settings.
     check_archive "$1" .incoming/chain "$most_kib" "$CHAIN_MEMBER" "a chain"
     manifest < .incoming/chain | at_most "$1" "$files_kib" > .incoming/manifest

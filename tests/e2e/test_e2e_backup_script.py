@@ -57,6 +57,8 @@ def test_it_saves_what_it_can_and_evicts_no_good_archive(cluster: Cluster, tmp_p
         (tmp_path / place).parent.mkdir(exist_ok=True)
         (tmp_path / place).symlink_to(cluster.data_dir / name)
     (tmp_path / "a/backups/monday").mkdir(parents=True)
+    for shared_with_group in ("b", "b/gateway/election-keys"):
+        (tmp_path / shared_with_group).chmod(0o2750)
     (tmp_path / "ssh").write_text(SSH)
     (tmp_path / "ssh").chmod(0o755)
     saved = tmp_path / "saved"
@@ -284,3 +286,12 @@ def test_no_setuid_file_is_saved(host: Path, tmp_path: Path) -> None:
     extra.mode = 0o4755
     offer_chain(host, 5, extra=extra)
     assert back_up(tmp_path, 1, **ONLY_A).count("break-in") == 2
+
+
+@pytest.mark.parametrize("mode", [0o4755, 0o2755])
+def test_no_setuid_file_passes_as_a_folder(host: Path, tmp_path: Path, mode: int) -> None:
+    extra = tarfile.TarInfo("backups/latest/chain/shell/")  # tar lists it as a folder, but unpacks it as a file
+    extra.type = tarfile.GNUTYPE_SPARSE
+    extra.mode = mode
+    offer_chain(host, 5, extra=extra)
+    assert "break-in" in back_up(tmp_path, 1, **ONLY_A)
