@@ -205,6 +205,7 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     """Fetch an election and its roll. If it would refuse votes, or with `doubt_roll`, catch up with the chain first.
 
     Returns None if it has never been read, and no validator can provide it now, or it is still being created.
+    The same holds while ballots wait for a refused creation to be repeated, so that their retries are not refused.
     """
     elections = gateway.elections
     if gateway.catch_up.is_on:
@@ -224,7 +225,7 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     except (NoValidator, TimeoutError):
         return None
     if election is None:
-        if elections.auto_create or elections.creations.is_pending(id_):
+        if elections.auto_create or elections.creations.is_pending(id_) or elections.pending_ballots(id_):
             return None
         raise unknown_election(id_)
     is_refusing = election.awaits_key or not _is_open(election, gateway.follower.now_s())

@@ -129,8 +129,27 @@ async def test_ballots_outlast_the_refusal_of_their_creation(network: Network, f
     await first.stop()
     await start(first)
     await until(lambda: first.gateway.ballots.kept, "a restart before the creation keeps it, too", WITHIN_S)
+    assert await vote(first, "ann", b"innocent") == "pending", "a retry is not refused"
+    assert await vote(first, "bob", b"innocent") == 503, "a new vote is not stored"
     await create(first, 2, title=MARK.decode(), kinds="sealed")
     await first.kill()
     await start(first)
     await close(first, 2)
     assert await outcome(second, 2) == ("complete", 1)
+
+
+@on_two_gateways
+async def test_ballots_of_a_refused_creation_can_be_given_up(network: Network, first: Site, second: Site) -> None:
+    election = {"election_id": 2, "title": MARK.decode(), "options": ["a", "b"], "voter_key": "random"}
+    await first.cut_off()
+    await first.api.post("/api/elections", election)
+    assert (await first.api.vote("ann", "a", election_id=2)).json()["status"] == "pending"
+    with refusing():
+        first.reach(3)
+        await until(lambda: first.gateway.ballots.kept, "the ballot is kept", WITHIN_S)
+    for choice in ("a", 0):
+        retry = await first.api.vote("ann", choice, election_id=2)
+        assert not retry.is_client_error, retry.text
+    await create(first, 2)
+    await first.api.post("/api/elections/2/cancel", Prefer="wait=30")
+    await until(lambda: not first.gateway.ballots.kept, "the ballot is given up", WITHIN_S)
