@@ -498,6 +498,10 @@ class SimProcess:
             self._check_stale_guard(statement, self.machine.old_guard)
             self.machine.old_guard = None
         if self.machine.honest and signer == self.address and signer not in checker.faulty:
+            # If a node dies between storing and sending a statement, the statement may first appear as an attachment.
+            for attached in (*message.attachments.round_changes, *message.attachments.prepares):
+                if attached.signer(self._world.foundation.domain, self._world.recover) == signer:
+                    checker.said(signer, attached.statement, None)
             if statement.kind is Step.PROPOSAL:
                 checker.proposes(self.machine.name, statement, message.attachments.round_changes)
             noted = self._noted_state()

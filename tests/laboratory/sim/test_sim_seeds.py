@@ -40,6 +40,13 @@ def test_a_removed_validator_counts_as_faulty_while_its_guard_recovers() -> None
     assert not result.invariant, result.detail
 
 
+@pytest.mark.slow
+def test_a_prepare_counts_if_it_is_only_sent_as_an_attachment() -> None:
+    """In this seed, validator-2 dies before it sends its stored PREPARE. Its next ROUND-CHANGE carries the PREPARE."""
+    result = run_seed(39)
+    assert not result.invariant, result.detail
+
+
 @pytest.mark.parametrize("nodes", [1, 2, 3, 4, *(pytest.param(size, marks=pytest.mark.slow) for size in (5, 6, 7))])
 def test_invariants_hold_for_every_network_size(nodes: int) -> None:
     result = run_seed(nodes, nodes=nodes)
