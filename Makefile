@@ -7,6 +7,12 @@
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
+# The shell may be set up for another project. Its settings must not change what our code does, or which tests run.
+unexport PYTHONHOME PYTHONPLATLIBDIR PYTHONINSPECT PYTHONOPTIMIZE PYTHONINTMAXSTRDIGITS PYTEST_ADDOPTS PYTEST_PLUGINS
+ifneq ($(value PYTHONPATH),) # its modules must not shadow ours: see scripts/ours_first/sitecustomize.py
+override PYTHONPATH := $(CURDIR)/scripts/ours_first:$(value PYTHONPATH)
+export PYTHONPATH
+endif
 
 help:
 	@echo "make up       run three validators, a bootnode and a gateway with data in ./data (Ctrl-C stops them)"
@@ -124,7 +130,7 @@ reference: environment-dev
 # The site's tools have an environment of their own, so that `make up` and `make test` do not install them.
 build/docs/venv/installed: requirements-docs.lock | environment
 	.venv/bin/python -m venv --clear --without-pip $(@D)
-	$(@D)/bin/python scripts/install_lock.py $< --only-binary=:all: --quiet
+	PYTHONPATH= $(@D)/bin/python scripts/install_lock.py $< --only-binary=:all: --quiet
 	@touch $@
 
 docs: build/docs/venv/installed

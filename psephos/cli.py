@@ -7,6 +7,7 @@ does not load the libraries for drawing tables.
 
 import argparse
 import gc
+import io
 import os
 import shutil
 import signal
@@ -167,6 +168,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     command = next((word for word in words if not word.startswith("-")), "")
     if arguments is not None:  # a caller's process is not ours to tune
         return _report_errors(command, words, nullcontext())
+    if isinstance(sys.stdout, io.TextIOWrapper):  # a locale such as Latin-1 cannot encode ✓, or every voter's name
+        sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
     if command not in (*SERVERS, "up"):
         return run_interruptibly(lambda: _report_errors(command, words, _loading()))
     outlive_outputs()

@@ -9,6 +9,14 @@
 # PSEPHOS_ALLOW_BUILD=1 lets the installer compile packages that have no wheel for this platform (docs/adr/0002).
 set -eu
 
+# These variables change where Python finds its library, or what our code does. They are meant for other projects.
+not_for_us='PYTHONHOME PYTHONPLATLIBDIR PYTHONINSPECT PYTHONOPTIMIZE PYTHONINTMAXSTRDIGITS'
+# shellcheck disable=SC2086  # several names
+unset $not_for_us
+unset PYTHONPATH # pip would take the packages there as installed
+unset PYTHONWARNINGS # with `error`, a deprecation inside pip would end the installation
+unset UV_CONSTRAINT UV_BUILD_CONSTRAINT UV_OVERRIDE UV_EXCLUDE UV_EXCLUDE_NEWER # only the lock says which versions
+
 kind=${1:-runtime}
 root=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
 venv=$root/.venv
@@ -129,14 +137,22 @@ fi
 site=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
 printf '%s\n' "$root" "$root/client" > "$site/psephos.pth"
 rm -rf "$site/psephos_checkout-0.dist-info"  # before release 2.0, it named a pytest plugin that is gone
-{
-    printf '#!/bin/sh\n# -P: files in the working directory must not shadow modules.\n'
-    printf "exec '%s' -P -m psephos \"\$@\"\n" "$(printf %s "$venv/bin/python" | sed "s/'/'\\\\''/g")"
-} > "$venv/bin/psephos"
+# Prints a word so that a shell reads it as it is, even if it has quotes.
+quoted() {
+    printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"
+}
+cat > "$venv/bin/psephos" << END
+#!/bin/sh
+unset $not_for_us
+# Neither PYTHONPATH nor, with -P, the working directory may shadow our modules.
+[ -z "\${PYTHONPATH:-}" ] || export PYTHONPATH=$(quoted "$root/scripts/ours_first"):"\$PYTHONPATH"
+exec $(quoted "$venv/bin/python") -P -m psephos "\$@"
+END
 chmod +x "$venv/bin/psephos"
-# Compile only what the commands import, and only once: else each process of the first network would do so, and one that
-# may not write here at every start. If an import fails, the command that needs it will say why.
-PYTHONDONTWRITEBYTECODE='' "$venv/bin/python" -P -c \
-    'import portal.mount, psephos.cli; psephos.cli.build_parser()' >> "$log" 2>&1 || true
+# Check that the commands can be imported. This also compiles them, once: else each process of the first network would do
+# so, and one that may not write here at every start.
+PYTHONDONTWRITEBYTECODE='' "$venv/bin/python" -P -c 'import portal.mount, psephos.cli; psephos.cli.build_parser()' ||
+    fail "the packages are installed, but Psephos cannot be imported: see the error above." \
+        "The next 'make' tries again. After 'make clean', it installs everything anew."
 printf '%s\n' "$wanted" > "$venv/.psephos"
 printf 'psephos: .venv is ready\n'

@@ -60,7 +60,11 @@ make_up() {
         micromamba create --quiet --yes --prefix "$work/python-$1" --override-channels -c conda-forge "python=$1"
         python=$work/python-$1/bin/python
     fi
-    make -s -C "$clone" up PYTHON="$python" ARGS="--detach $(ports)" > "$work/up.log" 2>&1 ||
+    # In a shell that is set up for another project. tests/repository/test_shells.py has more of these, without an index.
+    mkdir -p "$work/backend/gateway"
+    touch "$work/backend/gateway/__init__.py"
+    PYTHONPATH=$work/backend PIP_USER=1 PIP_TARGET=$work/backend \
+        make -s -C "$clone" up PYTHON="$python" ARGS="--detach $(ports)" > "$work/up.log" 2>&1 ||
         { cat "$work/up.log"; exit 1; }
     if grep 'pip takes over' "$work/up.log" || (($? != 1)); then cat "$clone/.venv/install.log"; exit 1; fi
 }

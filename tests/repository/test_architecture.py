@@ -260,10 +260,10 @@ def test_documents_name_code_that_exists() -> None:
 
 
 def test_names_of_test_files_are_unique() -> None:
-    """`tests` has no packages, so some tools would overlook one of two files with the same name."""
+    """The folders in `tests` are no packages, so some tools would overlook one of two files with the same name."""
     names = [path.name for path in (ROOT / "tests").rglob("test_*.py")]
     assert sorted({name for name in names if names.count(name) > 1}) == []
-    assert not list((ROOT / "tests").rglob("__init__.py"))
+    assert not list((ROOT / "tests").glob("*/**/__init__.py"))
 
 
 def test_every_http_client_trusts_the_same_authorities() -> None:

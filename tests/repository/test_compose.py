@@ -195,7 +195,7 @@ def test_image_has_this_version_and_runs_as_non_root() -> None:
 
 
 def test_image_contains_every_package_and_nothing_else() -> None:
-    packages = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"}
+    packages = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench", "scripts"}
     assert set(re.findall(r"^COPY (\w+) /app/", DOCKERFILE, re.MULTILINE)) == packages
     allowed = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
     helpers = {"requirements-installer.lock", "scripts/install_lock.py", "deploy/compose/healthcheck.sh"}

@@ -11,20 +11,15 @@ import pytest
 from packaging.specifiers import SpecifierSet
 
 from cluster.processes import ROOT
+from tests.support.harness.checkouts import small_checkout
 
 WITHOUT_VENV = f'case "$2" in *ensurepip*) exit 1 ;; esac; exec "{sys.executable}" "$@"'
 
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """A minimal checkout, whose name contains a space and a quote. It has no lock for uv, so pip takes over."""
-    folder = tmp_path / "it's a clone"
-    (folder / "scripts").mkdir(parents=True)
-    for name in ("environment.sh", "install_lock.py"):
-        shutil.copy(ROOT / "scripts" / name, folder / "scripts")
-    (folder / "requirements.lock").write_text("")
-    (folder / "requirements-dev.lock").write_text("# dev\n")
-    return folder
+    """A small checkout, whose name contains a space and a quote."""
+    return small_checkout(tmp_path / "it's a clone")
 
 
 def run(checkout: Path, python: str, kind: str = "runtime") -> subprocess.CompletedProcess[str]:
@@ -104,9 +99,6 @@ def test_missing_venv_module_is_reported_with_its_package(checkout: Path, tmp_pa
 
 @pytest.mark.slow
 def test_environment_is_built_once_works_anywhere_and_is_rebuilt_when_moved(checkout: Path, tmp_path: Path) -> None:
-    (checkout / "psephos").mkdir()
-    (checkout / "psephos" / "__init__.py").write_text("")
-    (checkout / "psephos" / "__main__.py").write_text("import sys; print('psephos', *sys.argv[1:])")
     (checkout / "requirements.lock").write_text(f"six==1.16.0 --hash=sha256:{'0' * 64}\n")
     done = run(checkout, sys.executable)  # fails, since no package index is available
     assert "making .venv" in done.stdout
@@ -130,6 +122,16 @@ def test_environment_is_built_once_works_anywhere_and_is_rebuilt_when_moved(chec
     called = subprocess.run([moved / ".venv/bin/psephos", "x"], capture_output=True, text=True, cwd=tmp_path)
     assert called.stdout == "psephos x\n"
     assert "making .venv" in run(moved, pretending(tmp_path, (3, 13, 99))).stdout, "PYTHON names another version"
+
+
+@pytest.mark.slow
+def test_the_environment_is_ready_only_once_our_imports_succeed(checkout: Path) -> None:
+    (checkout / "portal/mount.py").write_text("import a_missing_package")
+    for failed in (run(checkout, sys.executable), run(checkout, sys.executable)):
+        assert (failed.returncode, "is ready" in failed.stdout) == (1, False)
+        assert "No module named 'a_missing_package'" in failed.stderr
+    (checkout / "portal/mount.py").write_text("")
+    assert run(checkout, sys.executable).stdout == "psephos: .venv is ready\n"
 
 
 def test_a_link_to_the_environment_of_another_tree_is_left_alone(checkout: Path, tmp_path: Path) -> None:

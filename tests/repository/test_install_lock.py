@@ -1,25 +1,24 @@
 """scripts/install_lock.py gives uv the settings of pip, and lets pip take over. install-check.sh runs the real uv."""
 
-import hashlib
 import json
 import os
 import subprocess
 import venv
-import zipfile
 from pathlib import Path
 
 import pytest
 
 from scripts import install_lock
+from tests.support.harness.checkouts import lock_line
 
 pytestmark = pytest.mark.slow
 
 # It notes how it was called, and fails.
-UV = """import json, os, sys
-def main():
-    with open("called.json", "w") as file:
-        json.dump([sys.argv, dict(os.environ)], file)
-    return 2
+UV = """#!python
+import json, os, sys
+with open("called.json", "w") as file:
+    json.dump([sys.argv, dict(os.environ)], file)
+sys.exit(2)
 """
 PIP_CONF = """[global]
 index-url = https://overruled.invalid/simple
@@ -36,24 +35,10 @@ proxy = http://not-for-install.invalid
 """
 
 
-def lock_line(folder: Path, name: str, code: str) -> str:
-    """Write a wheel with one module and one script into `folder`, and return its line for a lock file."""
-    path, info = folder / f"{name}-1-py3-none-any.whl", f"{name}-1.dist-info"
-    with zipfile.ZipFile(path, "w") as wheel:
-        wheel.writestr(f"{name}.py", code)
-        wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n")
-        wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
-        wheel.writestr(f"{info}/RECORD", "")
-        script = zipfile.ZipInfo(f"{name}-1.data/scripts/{name}")
-        script.external_attr = 0o100755 << 16
-        wheel.writestr(script, f"#!python\n{code}\nsys.exit(main())\n")
-    return f"{name}==1 --hash=sha256:{hashlib.sha256(path.read_bytes()).hexdigest()}\n"
-
-
 @pytest.mark.parametrize("has_hash", [True, False])
 def test_uv_gets_the_settings_of_pip_and_pip_takes_over_with_hashes(tmp_path: Path, has_hash: bool) -> None:
     (tmp_path / "requirements-installer.lock").write_text(lock_line(tmp_path, "uv", UV))
-    line = lock_line(tmp_path, "thing", "")
+    line = lock_line(tmp_path, "thing")
     (tmp_path / "requirements.lock").write_text(line if has_hash else line.split()[0])
     (tmp_path / "pip.conf").write_text(PIP_CONF)
     environment = {

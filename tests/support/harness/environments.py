@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from scripts.install_lock import pip_environment
+
 BUILD = Path(__file__).resolve().parents[3] / "build"
 
 
@@ -14,6 +16,7 @@ def install(requirements: Path, name: str) -> Path:
     if not stamp.is_file() or stamp.read_bytes() != requirements.read_bytes():
         subprocess.run([sys.executable, "-m", "venv", "--clear", BUILD / name], check=True)
         pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]
-        subprocess.run([python, *pip, "--require-hashes", "--no-deps", "-r", requirements], check=True)
+        settings = pip_environment(str(python)) | {"PYTHONPATH": ""}  # pip would take the packages there as installed
+        subprocess.run([python, *pip, "--require-hashes", "--no-deps", "-r", requirements], check=True, env=settings)
         shutil.copyfile(requirements, stamp)
     return python

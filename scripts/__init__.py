@@ -1,0 +1,1 @@
+"""Our scripts. Without this file, any package `scripts` on PYTHONPATH would take the place of this folder."""

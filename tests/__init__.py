@@ -1,0 +1,1 @@
+"""The tests. Without this file, any package `tests` on PYTHONPATH would take the place of this folder."""
