@@ -238,6 +238,7 @@ class Service:
             self.submit,
             lambda: self.syncing() is not None,
             lambda: self._runtime.quorum_link,
+            lambda: bool(self._forks.open),
         )
 
     # -- the process ---------------------------------------------------------------------------------------------

@@ -20,8 +20,10 @@ from typing import Any
 import httpx
 
 from chain.errors import CommandError
+from chain.fork import Fork, fork_document
 from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
+from node.trustee.concerns import HELD_BY_FORK
 from scripts import compose_guide
 from serving.version import VERSION
 from tests.support.cluster.contained_bugs import check_log
@@ -364,6 +366,21 @@ def check_tools(project: Project) -> None:
     assert not compose(*as_its_user, "-c", LIST_SECRETS)
 
 
+def check_fork_alarm(project: Project) -> None:
+    """An old alarm holds a validator's trustee, and the guide's commands release it."""
+
+    def is_held() -> bool:
+        return HELD_BY_FORK.message in HTTP.get(f"{project.urls['validator-2']}/ready").json()["concerns"]
+
+    alarm = json.dumps({"open": [fork_document(Fork(1, bytes(32), b"\1" * 32))], "accepted": []})
+    project.shell("validator-2", f"echo '{alarm}' > validator-2/forks.json")
+    compose("restart", "validator-2")
+    until(is_held, "the trustee is held")
+    follow_guide("Acknowledging a fork")
+    assert not is_held()
+    project.vote()
+
+
 def check_lost_volume(project: Project) -> None:
     """The guide restores a validator; four.yml is refused on the volumes of three."""
     follow_guide("A lost volume")
@@ -481,7 +498,7 @@ def main(clone: Path, mode: str) -> None:
     else:
         checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
         checks += [check_monitoring_files, check_crash, check_pause, check_by_hand, check_down_and_up, check_tools]
-        checks += [check_lost_site]
+        checks += [check_lost_site, check_fork_alarm]
         checks += [check_lost_volume, check_recovery, check_plan, check_large_record, check_other_projects]
         with witness("scripts/compose_check.py"):
             run_checks(checks, *PROFILES)

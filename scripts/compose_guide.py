@@ -23,6 +23,7 @@ EXPECTED = {
         "no link is cut",
         "reports/dead-proposer/report.html",
     ),
+    "Acknowledging a fork": ("the fork is acknowledged",),
     "A lost volume": (f"{PROJECT}_validator-2",),
     "A backup of the chain": ("backed up validator-1",),
 }

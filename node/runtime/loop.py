@@ -256,6 +256,7 @@ class Runtime:
         if (parting := self.peer_chains.note_blocks(peer, pairs)) is not None:
             self._serve_blocks(peer, parting.height, 1)  # so that the peer has the proof, too
             if parting.fork is not None:
+                log.warning("peer 0x%s has another block %d, with a valid certificate", peer.hex(), parting.height)
                 self._listener.on_fork(parting.fork)
             else:
                 log.warning(

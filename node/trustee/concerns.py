@@ -7,6 +7,12 @@ NO_SECRETS = Condition(
     "this node is voted in as a trustee, but takes no part: its node.toml lacks the line "
     '`secrets = "trustee.json"` under [trustee]. Add that line, or remove the # before it, and restart the node',
 )
+HELD_BY_FORK = Condition(
+    Code.FORK,
+    "the trustee decrypts nothing while its node has an open fork, because counts on both sides could reveal a ballot. "
+    "It goes on after `psephos rewind`. First find out whether a trustee on the other side has decrypted "
+    "(docs/guides/forks.md#if-there-are-secret-elections)",
+)
 
 
 def describe_missing(key: int) -> Condition:

@@ -104,11 +104,13 @@ class Planner:
         now_s: float,
         changed: Iterable[int] = (),
         ended: Iterable[int] = (),
+        may_count: bool = True,
     ) -> Plan:
         """Plan the next block. Call this only while none of the trustee's transactions is pending.
 
         `state` is the state after the head, and `timestamp` the head's Unix time. Since the last call, blocks had
         events about the elections `changed` (see `elections_in`), and the jobs of the elections `ended` have ended.
+        Unless the trustee `may_count`, all elections wait, and the plan has only the duties for keys.
         """
         self._busy -= (ended := set(ended))
         self._waiting.update(changed, ended)
@@ -128,7 +130,7 @@ class Planner:
             gas = BLOCK_GAS if duty.to else 0  # a step of a ceremony may use the whole block
         # Each trustee has an order of its own, so that in a crowd few elections get more decryptions than they need.
         for id_ in sorted(self._waiting, key=lambda id_: keccak256(self._address + id_.to_bytes(32, "big"))):
-            if gas >= BLOCK_GAS:
+            if gas >= BLOCK_GAS or not may_count:
                 break
             self._waiting.remove(id_)
             gas += self._add(plan, state, timestamp, id_, now_s)

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from chain.contracts.addresses import TRUSTEES
+from chain.contracts.addresses import ELECTIONS, TRUSTEES
 from chain.contracts.trustees import key_in_force, newest, read_ceremony
 from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
@@ -21,7 +21,7 @@ from chain.transaction import intrinsic_gas_of, sign_transaction, usable_gas
 from node.consensus.link_quality import Link
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
-from node.trustee.concerns import NO_SECRETS
+from node.trustee.concerns import HELD_BY_FORK, NO_SECRETS
 from node.trustee.duties import Duty
 from node.trustee.planner import RETRY_AFTER_S, Job, Planner, elections_in, has_only_records
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
@@ -50,16 +50,19 @@ class Trustee:
         submit: Submit,
         is_behind: Callable[[], bool],
         link: Callable[[], Link] = Link,
+        has_fork: Callable[[], bool] = lambda: False,
     ) -> None:
         """Load the trustee's secrets from `path`.
 
         `submit` sends raw transactions to the mempool. `is_behind` says whether the node is still catching up.
-        `link` tells the figures of the links to a quorum.
+        `link` tells the figures of the links to a quorum. `has_fork` says whether the node has an open fork. The
+        trustee then decrypts nothing: the other side may lack one ballot, which the two counts together would reveal.
 
         Raises SecretError.
         """
         self._path = path
         self._is_behind = is_behind
+        self._has_fork = has_fork
         self._key = key
         self._ledger = ledger
         self._mempool = mempool
@@ -76,8 +79,9 @@ class Trustee:
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
-        """The reasons why this trustee cannot count. The planner has logged them."""
-        return self._planner.conditions
+        """The reasons why this trustee cannot count. Each has been logged, by the planner or with its fork."""
+        held = (HELD_BY_FORK,) if self._has_fork() and self._kept.shares else ()
+        return (*held, *self._planner.conditions)
 
     def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:
         """Plan again, since a block with these receipts is final. Must be called for every block."""
@@ -114,7 +118,10 @@ class Trustee:
         if self._is_behind() or self._mempool.pending_nonce(self._key.address, nonce) > nonce:
             return HELD_POLL_S
         changed, ended, self._changed, self._ended = self._changed, self._ended, set(), set()
-        plan_next = partial(self._planner.plan, now_s=time.monotonic(), changed=changed, ended=ended)
+        may_count = not self._has_fork()
+        plan_next = partial(
+            self._planner.plan, now_s=time.monotonic(), changed=changed, ended=ended, may_count=may_count
+        )
         plan = await in_thread(plan_next, state, head.timestamp, self._kept)
         for job in plan.jobs:
             self._lanes[bisect_left(LANE_SIZES, job.size)].put_nowait(job)
@@ -126,6 +133,8 @@ class Trustee:
         return None if deadline_s is None else max(0.0, deadline_s - time.monotonic())
 
     async def _send(self, duties: Sequence[Duty], nonce: int) -> None:
+        if self._has_fork():  # it may have been noticed while the plan was made or saved
+            duties = [duty for duty in duties if duty.to != ELECTIONS]
         most = usable_gas(self._ledger.head.gas_limit)
         sent = [duty for duty in duties if duty.to]
         raws = [

@@ -193,6 +193,13 @@ def _node(path: Path, options: argparse.Namespace) -> _Outcome:
             f"`psephos export --data-dir {shell_word(path.parent)} --out FILE`, "
             "and only then move chain/ and the guard away."
         )
+    if loss.forks and config.trustee.secrets is not None:
+        print(
+            "⚠ Once the fork is acknowledged, this node's trustee decrypts again. If a trustee on the other side has "
+            "decrypted, that can reveal ballots. Before you start this node, follow "
+            "docs/guides/forks.md#if-there-are-secret-elections.",
+            file=sys.stderr if options.json else sys.stdout,
+        )
     return _Outcome(RewindResult(loss))
 
 

@@ -109,7 +109,7 @@ def _status(options: argparse.Namespace, document: Document) -> int:
         if behind := node.ask("eth_syncing"):
             print(f"  The node is catching up: {height} of {int(behind['highestBlock'], 16)} blocks.")
         in_force, newest = newest_ceremonies(node)
-        codes = (Code.SHARE_MISSING, Code.DECRYPTION_REFUSED)
+        codes = (Code.SHARE_MISSING, Code.DECRYPTION_REFUSED, Code.FORK)
         reported = node.conditions()
         conditions = {condition for condition in reported if condition.code in codes}
         is_cut_off = not int(node.ask("net_peerCount"), 16) and not has_code(reported, Code.NOT_ADMITTED)
@@ -132,7 +132,7 @@ def _status(options: argparse.Namespace, document: Document) -> int:
     document["concerns"] = sorted(condition.message for condition in conditions)
     for message in document["concerns"]:
         print(f"✗ {message}")
-    return 1 if has_code(conditions, Code.SHARE_MISSING) else 0
+    return 1 if has_code(conditions, Code.SHARE_MISSING) or has_code(conditions, Code.FORK) else 0
 
 
 def _print_ceremony(newest: CeremonyStatus, address: str) -> None:

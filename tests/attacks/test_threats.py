@@ -440,7 +440,7 @@ async def test_a_twin_election_without_a_roll_does_not_pass_for_the_codes(
 # --- trustees ----------------------------------------------------------------------------------------------------
 
 
-@cannot("fewer trustees than are needed", "open a ballot")
+@cannot("fewer trustees than are needed", "open a ballot, unless the chain forks")
 def test_one_share_opens_nothing_where_two_do() -> None:
     meeting = Meeting().create()
     (ballot,) = meeting.vote(YES)

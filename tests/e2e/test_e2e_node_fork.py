@@ -6,6 +6,9 @@ from typing import Any
 
 import pytest
 
+from chain.fork import Fork
+from serving.monitoring.forks import Forks
+from tests.support.cluster.organiser import Organiser, in_process
 from tests.support.cluster.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e
@@ -18,6 +21,10 @@ def ready(cluster: Cluster, number: int) -> Any:
 def alarm(cluster: Cluster, number: int) -> bool:
     url = (cluster.data_dir / f"validator-{number}" / "metrics.url").read_text().strip()
     return "\npsephos_fork_detected 1" in cluster.http.get(url).text
+
+
+def has_decrypted(cluster: Cluster, number: int) -> bool:
+    return "decryption for election 10" in (cluster.data_dir / "logs" / f"validator-{number}.log").read_text()
 
 
 def make_blocks(cluster: Cluster, number: int, count: int) -> None:
@@ -69,6 +76,7 @@ def test_a_fork_is_named_remembered_and_fixed_as_the_manual_says(cluster: Cluste
         log = (cluster.data_dir / "logs" / f"validator-{number}.log").read_text()
         assert log.count(parts[0]) == 1
         assert "bad block" not in log
+        assert f"has another block {fork['height']}, with a valid certificate" in log
         for text in (log, ready(cluster, number)["concerns"][0], str(rows[f"validator-{number}"])):
             assert all(part in text for part in parts)
     assert "losing side" not in str(ready(cluster, 1))
@@ -88,3 +96,29 @@ def test_a_fork_is_named_remembered_and_fixed_as_the_manual_says(cluster: Cluste
     each(cluster, "start", 2, 3)
     until(lambda: ready(cluster, 2)["ready"], 60, "validator-2 signs again")
     assert [alarm(cluster, number) for number in (1, 2, 3)] == [False, False, True]
+
+
+def test_an_open_fork_holds_the_count_until_the_rewind(cluster: Cluster) -> None:
+    cluster.up()
+    election = Organiser(cluster, 10).create()
+    for voter in range(6):
+        assert election.vote(voter_id=f"v{voter}", choice=voter % 3).status_code == 200
+    for number in (1, 2):
+        each(cluster, "kill", number)
+        Forks(cluster.data_dir / f"validator-{number}").report(Fork(1, bytes(32), b"\1" * 32))
+        each(cluster, "start", number)
+    assert election.post(f"{election.path}/close").status_code in (200, 202)
+    until(lambda: has_decrypted(cluster, 3), 60, "the trustee without an alarm decrypts")
+    make_blocks(cluster, 1, 5)
+    assert [has_decrypted(cluster, 1), has_decrypted(cluster, 2), election.results()["counted"]] == [False] * 3
+    folder = str(cluster.data_dir / "validator-1")
+    assert "decrypts nothing while its node has an open fork" in in_process(
+        None, "trustee", "status", "--folder", folder, code=1
+    )
+
+    each(cluster, "kill", 1)
+    assert "this node's trustee decrypts again" in cluster.psephos("rewind", folder, "--yes").stdout
+    each(cluster, "start", 1)
+    until(lambda: election.results()["counted"], 60, "two trustees have decrypted")
+    assert [row["count"] for row in election.results()["results"]] == [2, 2, 2]
+    assert not has_decrypted(cluster, 2)

@@ -1,10 +1,11 @@
 """Tests trustees that follow their `Planner`: making keys, counting ballots, losing secrets, and erasing them."""
 
 import asyncio
+import json
 from collections.abc import Sequence
 from copy import deepcopy
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 import pytest
 
@@ -14,10 +15,11 @@ from chain.contracts.trustees import Phase
 from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
 from chain.state import State
+from chain.transaction import decode_transaction
 from node.storage.ledger import Ledger
-from node.trustee.concerns import NO_SECRETS, describe_missing, describe_refusal
+from node.trustee.concerns import HELD_BY_FORK, NO_SECRETS, describe_missing, describe_refusal
 from node.trustee.duties import TrusteeSecrets
-from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
+from node.trustee.planner import RETRY_AFTER_S, Plan, Planner, elections_in, has_only_records
 from node.trustee.role import LANE_SIZES, AbsentTrustee, Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.disk.keyfiles import SecretError
@@ -30,7 +32,7 @@ from tests.support.chain.memory_chain import (
     VALIDATORS,
     create_election,
 )
-from tests.support.chain.trustees import TRUSTED, Trustees
+from tests.support.chain.trustees import RANK, TRUSTED, Trustees, plan_now
 from tests.support.node.mempools import pool
 
 
@@ -330,6 +332,58 @@ async def test_trustee_stops_even_if_a_block_arrives_at_the_same_time(network: T
     work.cancel()
     await asyncio.wait([work], timeout=5)
     assert work.cancelled()
+
+
+@pytest.mark.parametrize("questions", [{}, {"questions": (RANK,)}], ids=["summed", "shuffled"])
+def test_a_count_that_was_held_goes_on(network: Trustees, questions: dict[str, Any]) -> None:
+    network.work()
+    network.vote(7, [0, 1], **questions)
+    chain = network.chain
+    kept = network.kept(VALIDATORS[0])
+    planner = Planner(VALIDATORS[0], network.draw)
+    for now_s in (0, 1_000):
+        assert planner.plan(chain.state(), chain.now, kept, now_s=now_s, may_count=False) == Plan(kept)
+    duties = [plan_now(planner, chain.state(), chain.now, kept, now_s=now_s).duties for now_s in (2_000, 3_000)]
+    assert any(duties)
+
+
+@pytest.mark.parametrize("fork_at", ["the start", "the saving of the plan"])
+async def test_an_open_fork_holds_decryptions_but_no_ceremony(network: Trustees, fork_at: str) -> None:
+    network.work()
+    network.vote(7, [0, 1])
+    address = VALIDATORS[0]
+    receivers: list[bytes] = []
+
+    async def submit(raws: Sequence[bytes]) -> list[bytes | InvalidTransaction]:
+        receivers.extend(decode_transaction(raw).to for raw in raws)
+        return [bytes(32)] * len(raws)
+
+    def has_fork() -> bool:
+        return fork_at == "the start" or bool(network.kept(address).lists)
+
+    ledger = cast(Ledger, network.chain)
+    trustee = Trustee(network.path(address), KEYS[0], ledger, pool(), submit, lambda: False, has_fork=has_fork)
+    await trustee._work()
+    assert (receivers, trustee.conditions) == ([], (HELD_BY_FORK,))
+    # A noted hash would keep the trustee from decrypting the side that wins.
+    assert bool(network.kept(address).lists) == (fork_at != "the start")
+
+    for key in KEYS[:2]:
+        network.chain.send(key, TRUSTEES, "propose", list(VALIDATORS), 2)
+    await trustee._work()
+    assert receivers == [network.chain.blocks[-1].transactions[0].to]
+
+
+def test_a_hash_from_the_other_side_of_a_fork_keeps_the_trustees_from_decrypting(network: Trustees) -> None:
+    """This is the remedy of docs/guides/forks.md."""
+    network.work()
+    network.vote(7, [0, 1])
+    network.vote(8, [0, 1])
+    for address in VALIDATORS:
+        document = json.loads(network.path(address).read_text())
+        network.path(address).write_text(json.dumps(document | {"lists": {"1": {"7": "5f" * 32}}}))
+    network.work()
+    assert (network.counts(7), network.counts(8)) == (None, (1, 1))
 
 
 def test_the_file_holds_the_hashes_of_many_elections(tmp_path: Path) -> None:
