@@ -25,7 +25,7 @@ NO_EVM = (
 )
 NONCE_MAX = (1 << 64) - 2  # EIP-2681
 REVERT_BYTES_KEPT = 512
-_REVERT = keyspace.RECORD + b"revert"  # ‖ transaction hash → the beginning of its revert data
+REVERT_PREFIX = keyspace.RECORD + b"revert"  # ‖ transaction hash → the beginning of its revert data
 _NO_LOGS: Sequence[EventLog] = ()
 
 
@@ -162,13 +162,13 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
 
 def revert_data_of(state: State, transaction_hash: bytes) -> bytes:
     """The first REVERT_BYTES_KEPT bytes that a failed transaction returned; b"" if none. No hash covers this record."""
-    return state.record(_REVERT + transaction_hash) or b""
+    return state.record(REVERT_PREFIX + transaction_hash) or b""
 
 
 def _keep_receipt(run: BlockRun, transaction: Transaction, succeeded: bool, event_logs: Sequence[EventLog]) -> None:
     type_ = transaction.type
     if not succeeded and run.output:
-        run.context.state.set_record(_REVERT + transaction.hash, run.output[:REVERT_BYTES_KEPT])
+        run.context.state.set_record(REVERT_PREFIX + transaction.hash, run.output[:REVERT_BYTES_KEPT])
     if event_logs:
         bits = logs_bits(event_logs)
         run.bloom_bits |= bits

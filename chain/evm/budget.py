@@ -21,7 +21,7 @@ from chain.state import State
 from chain.transaction import Transaction
 
 _NATIVES = registry.contracts_of(NEWEST).keys()
-_FAILURE = keyspace.RECORD + b"fail"  # ‖ transaction hash → the reason, in UTF-8
+FAILURE_PREFIX = keyspace.RECORD + b"fail"  # ‖ transaction hash → the reason, in UTF-8
 
 
 class CodeReader(StorageReader, Protocol):
@@ -79,7 +79,7 @@ class EvmBudget:
         self.gas_left -= outcome.computing_gas
         self.code_gas_left -= outcome.code_gas
         if outcome.reason:
-            state.set_record(_FAILURE + transaction.hash, outcome.reason.encode())
+            state.set_record(FAILURE_PREFIX + transaction.hash, outcome.reason.encode())
         return outcome
 
     def _check_fit(self, computing_gas: int, code_gas: int) -> None:
@@ -133,9 +133,9 @@ def runs_evm_code(state: CodeReader, to: bytes) -> bool:
 def failure_of(state: State, transaction_hash: bytes) -> str:
     """Why the code of a failed transaction stopped; "" if it reverted by itself, or if no EVM code ran.
 
-    No hash covers this record, so its wording may change.
+    No hash covers this record, so its wording may change, and a restored database may hold any bytes there.
     """
-    return (state.record(_FAILURE + transaction_hash) or b"").decode()
+    return (state.record(FAILURE_PREFIX + transaction_hash) or b"").decode(errors="replace")
 
 
 def message_of(transaction: Transaction) -> ContractMessage:

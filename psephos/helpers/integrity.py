@@ -10,9 +10,11 @@ from chain.block import Block, decode_header
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
 from chain.errors import CommandError, LedgerError, PeerError
+from chain.evm.budget import FAILURE_PREFIX
 from chain.execution import NeedsNewerRules
 from chain.finality import verify_certificate
 from chain.outcome import Executed
+from chain.processing import REVERT_PREFIX
 from chain.transaction import decode_transaction
 from light.reading.recount import Recount
 from node.consensus.justification import check_body
@@ -25,6 +27,7 @@ from psephos.helpers.offline import StoppedNode
 from psephos.helpers.progress import UpdateBar
 
 ERRORS_MAX = 20
+SELECTOR_BYTES = 4
 _NOT_MADE_BY_BLOCKS = ("evidence",)
 PRUNING_KEYS = (keyspace.META + b"oldest state", keyspace.META + b"sweeping")  # keys that only pruned nodes have
 
@@ -60,7 +63,8 @@ def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> In
     """Check a chain from genesis on: its links, certificates, roots, indexes, logs and tallies.
 
     All signatures are recovered again, and all blocks are replayed into a new database. At the end, both databases must
-    hold the same keys and values. Tallies are recounted from calldata and events, without the contract's code.
+    hold the same keys and values, apart from the words that say why a transaction failed. Tallies are recounted from
+    calldata and events, without the contract's code.
 
     The new database takes as much space as the chain. It is created below `scratch`, or in the system's temporary
     folder if `scratch` is None. Raises CommandError if a restored chain waits to replace this one.
@@ -175,7 +179,7 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_ba
         other = next(right, None)
         while one is not None or other is not None:
             verdict.entries += 1
-            if one == other:
+            if one == other or (one and other and _without_words(*one) == _without_words(*other)):
                 one = next(left, None)
                 other = next(right, None)
             elif other is None or (one is not None and one[0] < other[0]):
@@ -195,6 +199,19 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_ba
                 other = next(right, None)
             if len(verdict.errors) >= ERRORS_MAX:
                 return
+
+
+def _without_words(key: bytes, value: bytes) -> tuple[bytes, bytes]:
+    """An entry without the words that say why a transaction failed. Of revert data, only the selector is left.
+
+    No rule fixes these words, and only messages use them. They differ between releases, between versions of Python, and
+    even with the depth of the stack.
+    """
+    if key.startswith(REVERT_PREFIX):
+        return key, value[:SELECTOR_BYTES]
+    if key.startswith(FAILURE_PREFIX):
+        return key, b""
+    return key, value
 
 
 def _describe_key(key: bytes) -> str:

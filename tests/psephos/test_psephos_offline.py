@@ -13,8 +13,12 @@ import pytest
 
 from chain import keyspace
 from chain.contracts.elections import storage
+from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
+from chain.evm.budget import FAILURE_PREFIX, failure_of
+from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, genesis_document
+from chain.processing import REVERT_PREFIX
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import prune
@@ -24,7 +28,7 @@ from psephos.helpers.integrity import IntegrityReport, verify
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from tests.support.chain.ledgers import catch_up
 from tests.support.node.disk_chain import ELECTION, Chain, number
-from tests.support.node.lone_node import LoneNode
+from tests.support.node.lone_node import ALICE, LoneNode
 from tests.support.readers.held_meeting import KINDS, SUMS, Meeting
 
 
@@ -163,6 +167,35 @@ def test_tampered_database_fails_verification(
     verdict = checked(chain)
     assert not verdict.is_intact
     assert any(error in found for found in verdict.errors), verdict.errors
+
+
+def test_of_a_failure_only_the_selector_is_compared(chain: Chain) -> None:
+    """Another release or Python, or a deeper stack, gives other words."""
+    key = REVERT_PREFIX + chain.grow(ABI.encode_call("create", 99, b"[" * 200))
+    stored = chain.database.get(key) or b""
+    assert len(stored) > 4
+    chain.database.write({key: stored[:4] + b"other words"})
+    assert checked(chain).errors == []
+    chain.database.write({key: bytes(4) + stored[4:]})
+    assert checked(chain).errors == [f"records: key 0x{key[1:].hex()} differs from the result of replaying the blocks"]
+    chain.database.delete([key])
+    assert checked(chain).errors == [f"records: key 0x{key[1:].hex()} is missing"]
+
+
+def test_the_words_of_failed_evm_code_are_not_compared(tmp_path: Path) -> None:
+    node = LoneNode(evm=EvmSettings())
+    invalid = node.sign(ALICE, b"", b"\xfe", gas_limit=100_000)
+    node.include(invalid)
+    with closing(LevelDB(tmp_path / "chain")) as database:
+        ledger = Ledger(database, node.chain.genesis)
+        catch_up(ledger, database, node.chain)
+        stopped = StoppedNode("validator-1", ledger.genesis, ledger.domain, (), database, Store(database))
+        assert failure_of(ledger.state(), invalid.hash)
+        database.write({FAILURE_PREFIX + invalid.hash: b"other words \xff"})
+        assert verify(stopped, None, lambda **_: None).errors == []
+        assert failure_of(ledger.state(), invalid.hash).startswith("other words")
+        database.write({FAILURE_PREFIX + bytes(32): b"of a transaction that has not failed"})
+        assert "no block creates it" in verify(stopped, None, lambda **_: None).errors[0]
 
 
 def test_tally_that_differs_from_its_ballots_is_a_fault(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
