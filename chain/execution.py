@@ -130,7 +130,7 @@ def apply_in_steps(
             yield unchecked_ballots(run.context.state, transaction, run.gas_max - run.gas_used)
             run_transaction(run, transaction)
         except Exception as error:
-            refusal = error if isinstance(error, InvalidTransaction) else on_bug(transaction, error)
+            refusal = error if isinstance(error, InvalidTransaction) else _after_bug(run, transaction, error, on_bug)
             raise InvalidBlock(f"block {header.number}: transaction {position}: {refusal}") from None
     executed = _finish(run, parent, block.transactions, block.transactions_root)
     right = executed.block.header
@@ -232,7 +232,7 @@ def _fill(
                 elif error.reason != NotAdmitted.NONCE_TOO_HIGH:
                     skipped += 1
             except Exception as error:
-                dropped.append((transaction, on_bug(transaction, error)))
+                dropped.append((transaction, _after_bug(run, transaction, error, on_bug)))
                 run.context.state.revert(before)  # or its half-done changes could get innocent transactions dropped
                 has_met_bug = True
             else:
@@ -241,6 +241,12 @@ def _fill(
         if skipped > _SKIPPED_MAX or (has_met_bug and ends_at_bug):
             break
     return taken, dropped, has_met_bug
+
+
+def _after_bug(run: BlockRun, transaction: Transaction, error: Exception, on_bug: OnBug) -> InvalidTransaction:
+    """Empty the cache of state values, which outlives this block, and return the refusal that `on_bug` makes."""
+    run.context.state.clear_cache()
+    return on_bug(transaction, error)
 
 
 def replay(

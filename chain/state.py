@@ -200,6 +200,11 @@ class State:
         self._accounts_read[address] = account._replace(storage_root=patricia.EMPTY_ROOT)
         self._storage_read.clear()
 
+    def clear_cache(self) -> None:
+        """Empty the `known` cache, for all who share it. Call this after a bug, which may have spoilt a value there."""
+        self._accounts_read.clear()
+        self._storage_read.clear()
+
     # Flat records: key-value pairs stored outside the tries. Their keys begin with `keyspace.RECORD`.
 
     def record(self, key: bytes) -> bytes | None:

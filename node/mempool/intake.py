@@ -301,5 +301,6 @@ class Intake:
             except InvalidTransaction as refusal:
                 refusals[transaction.hash] = refusal
             except Exception as error:
+                self.state().clear_cache()
                 refusals[transaction.hash] = self._bugs.contain_and_ban(transaction, error)
         return refusals

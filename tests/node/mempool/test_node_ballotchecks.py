@@ -168,9 +168,11 @@ async def test_a_bug_in_the_check_of_proofs_is_contained(chain: SecretChain, mon
     check = BallotChecks().check
     mempool = Mempool(MempoolLimits(), chain_id=chain.genesis.chain_id, gas_max=chain.genesis.gas_limit)
     intake = Intake(ledger, mempool, bugs, recover, lambda *_: None, check)
+    ledger._state_cache.slots[bytes(20), 0] = 1_000  # as the bug might leave it
     for from_client in (False, True):
         (refusal,) = await intake.submit([transaction.raw], from_client=from_client)
         assert (str(refusal), bugs.count) == ("transaction met a bug in this node: ZeroDivisionError", 1)
+    assert ledger.state().storage(bytes(20), 0) == 0
     checks = BlockChecks(
         ledger, CodeThrottle(lambda: 0), bugs, now_ms=lambda: 0, recover_senders=recover, check_ballots=check,
         spawn=spawn_task, wake=lambda: None,
