@@ -22,7 +22,7 @@ from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.messages.problems import refused
 from gateway.outbox.entry import Entry
-from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
+from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue, TooMuchGas
 from gateway.outbox.linger import Linger
 from gateway.outbox.membership import Membership
 from gateway.outbox.queries import ASK_AGAIN_S
@@ -48,7 +48,10 @@ log = logging.getLogger(__name__)
 
 OPENING_S = 15.0  # tolerated clock skew: even early ballots are retried if their election opens within this time
 DEFERRED_S_MAX = 30.0  # a ballot that is ahead of its block waits at most this long before it is sent again
-GAS_MAX = 960_000_000  # gas limit for the ballots of one transaction: more would not fit in a block
+GAS_MAX = 960_000_000  # for the ballots of one transaction: more would not fit in a block with the default gas limit
+# Why a ballot is kept: the values of its entry's `failed`.
+REFUSED = "refused"
+TOO_MUCH_GAS = "too much gas"
 ALIASES_MAX = 50_000
 # Besides "accepted", a settled ballot has one of these outcomes:
 #   repeated    it was in the log already
@@ -270,15 +273,22 @@ class BallotKind(Kind[Ballot]):
         The refusal's words decide nothing, because one validator can choose them. Only the gateway's next start sends
         the ballot again, because each attempt delays all later nonces. While it is pending, the gateway does not say
         `delivered`. So if the election closes first, its result says `timed-out`.
+
+        A ballot that needs more gas than a block has is kept likewise.
         """
         entry.queued = False
-        entry.failed = "refused"
+        entry.failed = TOO_MUCH_GAS if isinstance(refusal, TooMuchGas) else REFUSED
         id_ = entry.record.election
         kept = self.kept.setdefault(id_, [])
         kept.append(entry)
         if len(kept) > 1:
             return []
-        log.warning("the validators have refused a ballot of election %d; one of them says %.500r", id_, str(refusal))
+        if entry.failed == TOO_MUCH_GAS:
+            log.warning("a ballot of election %d cannot be sent: %s", id_, refusal.words)
+        else:
+            log.warning(
+                "the validators have refused a ballot of election %d; one of them says %.500r", id_, str(refusal)
+            )
         return [Later([partial(self._end_kept, id_)])]
 
     async def _end_kept(self, id_: int) -> list[Step]:

@@ -8,7 +8,7 @@ from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.finality import quorum
 from gateway.config import GatewayConfig
-from gateway.elections.ballots import BallotKind
+from gateway.elections.ballots import REFUSED, TOO_MUCH_GAS, BallotKind
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
 from gateway.elections.known_loss import KnownLoss
@@ -32,6 +32,13 @@ BALLOTS_KEPT = Condition(
     Code.BALLOTS_KEPT,
     "this gateway keeps ballots that the validators have refused, and only its next start sends them again; its log "
     "names their elections. Fix all validators, then restart this gateway before the grace of those elections ends",
+)
+BALLOTS_TOO_LARGE = Condition(
+    Code.BALLOTS_KEPT,
+    "this gateway keeps ballots that need more gas than a block of this network has, which is half of `gasLimit` in "
+    "genesis; its log names their elections. They can never be sent. Cancel those elections, and hold them again with "
+    "fewer options, or on a network with a higher `gasLimit`",
+    "for their gas",
 )
 NO_API_KEYS = Condition(
     Code.NO_API_KEYS,
@@ -74,8 +81,11 @@ class Concerns:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
         found += self._loss.conditions() + self._write_failures()
-        if self._ballots.kept:
+        reasons = {kept[0].failed for kept in self._ballots.kept.values()}  # by election, like the log
+        if REFUSED in reasons:
             found.append(BALLOTS_KEPT)
+        if TOO_MUCH_GAS in reasons:
+            found.append(BALLOTS_TOO_LARGE)
         if self._config.trusted_proxies and not self._config.api_keys:
             found.append(NO_API_KEYS)
         if not self._membership.allows():

@@ -13,7 +13,7 @@ from typing import Any, assert_never
 
 from gateway.outbox.entry import Entry
 from gateway.outbox.journal import Journal
-from gateway.outbox.kind import Kind, Queue
+from gateway.outbox.kind import Kind, Queue, TooMuchGas
 from gateway.outbox.queries import ASK_AGAIN_S, Queries
 from gateway.outbox.sender import Included, PendingTransaction, Sender
 from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Hold, Later, Reject, Resend, Settle, Split, Step
@@ -250,14 +250,22 @@ class Delivery:
         self._again.append(pending)
         self._wake.set()
 
-    def _split(self, pending: PendingTransaction, refusal: Refusal) -> None:
+    def _split(self, pending: PendingTransaction, refusal: Refusal, *, go_first: bool = False) -> None:
+        """Send a transaction's records in two halves, or hand a single one back to its kind.
+
+        With `go_first`, the halves go before all that waits. A transaction that was never sent so keeps its place.
+        """
         entries = pending.entries
         kind = self._kind_of(pending.entries[0])
         if len(entries) == 1:
             self._take(kind.on_refused(entries[0], refusal))
             return
         middle = len(entries) // 2
-        self._again += kind.pack(entries[:middle]), kind.pack(entries[middle:])
+        halves = kind.pack(entries[:middle]), kind.pack(entries[middle:])
+        if go_first:
+            self._again.extendleft(reversed(halves))
+        else:
+            self._again += halves
         self._wake.set()
 
     def on_included(self, included: Included) -> None:
@@ -290,6 +298,8 @@ class Delivery:
             due = self._next_transaction(sender.in_flight_count)
             if not isinstance(due, PendingTransaction):
                 await wait_at_most(None if due == math.inf else due, self._wake.wait())
+            elif due.gas_limit > sender.gas_max:  # validators may admit it, but it would block all later nonces
+                self._split(due, TooMuchGas.of_limit(due.gas_limit, sender.gas_max), go_first=True)
             elif sender.exclusion is None:
                 sender.submit(due)
                 self._kind_of(due.entries[0]).on_sent(due)

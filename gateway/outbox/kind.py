@@ -17,6 +17,16 @@ R = TypeVar("R")
 ENTRY_BYTES = 600  # about the memory that an entry takes, apart from its record's content
 
 
+class TooMuchGas(Refusal):
+    """The gateway's own refusal of a transaction that no block has room for. No validator has seen it."""
+
+    @classmethod
+    def of_limit(cls, gas_limit: int, gas_max: int) -> Refusal:
+        """The refusal of a transaction with this `gas_limit`, where a block can use only `gas_max`."""
+        room = f"a block of this network has only {gas_max}, which is half of `gasLimit` in genesis"
+        return cls.unnamed(f"the transaction may need {gas_limit} gas, but {room}")
+
+
 class Queue(deque[Entry[R]]):
     """The durable entries of one group that wait to be sent, oldest first. `since_s`: when it began, in loop time."""
 

@@ -16,7 +16,7 @@ from chain.finality import proposer, quorum
 from chain.hexes import data
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.signing import SigningKey
-from chain.transaction import Transaction, sign_transaction
+from chain.transaction import Transaction, sign_transaction, usable_gas
 from gateway.outbox.entry import Entry
 from light.checking.proofs import FinalBlock, receipt_at
 from light.checking.records import Location, Refusal
@@ -288,6 +288,11 @@ class Sender:
         """Whether another transaction may be sent now."""
         count = len(self._in_flight)
         return self._next_nonce is not None and count < self._in_flight_max and self._bytes < self._bytes_max
+
+    @property
+    def gas_max(self) -> int:
+        """The most gas that one transaction can use in a block of this network."""
+        return usable_gas(self._follower.head.header.gas_limit)
 
     @property
     def in_flight_count(self) -> int:

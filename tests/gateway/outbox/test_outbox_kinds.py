@@ -5,6 +5,7 @@ from typing import Any, cast
 
 import pytest
 
+from chain.transaction import decode_transaction, usable_gas
 from gateway.outbox.entry import Entry
 from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
@@ -98,6 +99,31 @@ async def test_new_kind_survives_restarts_and_is_delivered_beside_ballots(
     assert sent == [b"first early rude last", b"early"]
     async with network.gateway() as (gateway, _):
         assert (states(gateway.outbox), gateway.outbox.pending_count) == (ended, 0)
+
+
+async def test_what_no_block_has_room_for_is_split_in_order_or_refused(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gas_max = usable_gas(network.node.chain.head.gas_limit)
+    memo_kind = MemoKind()
+
+    def pack(entries: list[Entry[Memo]]) -> PendingTransaction:
+        """A block has room for exactly one memo, unless the memo is huge."""
+        pending = MemoKind.pack(memo_kind, entries)
+        pending.gas_limit = gas_max * len(entries) + pending.data.count(b"huge")
+        return pending
+
+    monkeypatch.setattr(memo_kind, "pack", pack)
+    texts = ["a", "b", "c", "huge", "d", "e", "f"]
+    async with network.gateway() as (gateway, _):
+        gateway.outbox.register(memo_kind)
+        entries = [gateway.outbox.add(Memo(text)) for text in texts]
+        for entry in entries:
+            await entry.final(20)
+    assert f"may need {gas_max + 1} gas, but a block of this network has only {gas_max}" in str(entries[3].refusal)
+    submitted = [decode_transaction(raw) for raws in network.node.submissions for raw in raws]
+    by_nonce = {one.nonce: one.data.decode() for one in submitted if one.to == RECIPIENT}
+    assert [by_nonce[nonce] for nonce in sorted(by_nonce)] == list("abcdef")
 
 
 @pytest.mark.parametrize(("name", "version"), [("note", 1), ("memo", 2)])
