@@ -61,13 +61,13 @@ def decode(data: bytes, *, items_max: int = 1 << 20) -> Decoded:
     return item
 
 
-def split_list(data: bytes) -> list[bytes]:
-    """The items of an encoded list, each still encoded. Raises RlpError if a length is wrong."""
+def split_list(data: bytes, count: int | None = None) -> list[bytes]:
+    """The items of an encoded list, or its first `count`, each still encoded. Raises RlpError if a length is wrong."""
     if data[:1] < b"\xc0":
         raise RlpError("expected a list")
     at, end = _payload(data, 0, len(data), data[0] - 0xC0)
     items = []
-    while at < end:
+    while at < end and len(items) != count:
         first = data[at]
         after = at + 1 if first < 0x80 else _payload(data, at, end, first - (0xC0 if first >= 0xC0 else 0x80))[1]
         items.append(data[at:after])

@@ -13,7 +13,7 @@ from chain.contracts import layout, members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
 from chain.election.state import ElectionState
-from chain.receipt import bloom_bits, decode_receipt
+from chain.receipt import bloom_bits
 from gateway.elections.known_loss import KnownLoss
 from gateway.elections.registry import CANCELLED_BITS, CLOSED_BITS, Elections, election_bits
 from gateway.messages.problems import Problem, Unavailable
@@ -21,13 +21,14 @@ from gateway.outbox.entry import Entry
 from gateway.outbox.membership import DECIDED_BITS
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import PendingTransaction, Sender
-from light.checking.proofs import FinalBlock
+from light.checking.proofs import FinalBlock, receipt_at
 from light.checking.records import CallRecord, call_gas, election_call
 from light.following.follower import JUMP_HEIGHTS, Follower
 from light.following.pool import NewerElection, NoValidator
 from light.reading.definitions import ProvenSlots
 from light.reading.reads import ChainReader
 from light.reading.state import VerifiedState, Watch
+from serving.admission.pacing import Pace
 
 log = logging.getLogger(__name__)
 
@@ -178,12 +179,15 @@ class Endings:
                 (quiet_height for quiet_height in range(seen + 1, last + 1) if quiet_height not in self._quiet), AT_ONCE
             )
         )
+        pace = Pace()
         for height in wanted:
             block = await self._chain.block(height)
-            for receipt in block.receipts:
-                if not any(topic in receipt for topic in _ENDINGS):
+            for position, encoded in enumerate(block.receipts):
+                await pace.yield_to_loop()
+                if not any(topic in encoded for topic in _ENDINGS):
                     continue
-                for event in decode_receipt(receipt, is_certified=True).event_logs:
+                receipt, _ = receipt_at(block, position)
+                for event in receipt.event_logs:
                     if event.address == ELECTIONS and event.topics[0] in _ENDINGS:
                         self._expect(int.from_bytes(event.topics[1], "big"), block.header.timestamp)
         last = max(seen, wanted[-1] if len(wanted) == AT_ONCE else last)

@@ -8,12 +8,14 @@ from dataclasses import dataclass, field
 from typing import cast
 
 from chain.block import Header
+from chain.contracts.addresses import is_reserved
 from chain.domain import Domain
 from chain.errors import PeerError
 from chain.finality import Certificate, verify_certificate
 from chain.genesis import validators_hash
-from chain.receipt import TransactionReceipt, decode_receipt
+from chain.receipt import EventLog, TransactionReceipt, decode_receipt, event_log_of
 from chain.state import EMPTY_CODE_HASH
+from chain.stored import read_outcome
 from chain.transaction import Transaction, decode_transaction
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
@@ -39,21 +41,18 @@ class FinalBlock:
         """The size of the transactions and the receipts."""
         return sum(map(len, self.transactions)) + sum(map(len, self.receipts))
 
-    def position_of(self, transaction_hash: bytes) -> int | None:
-        """The position of the transaction with this hash, or None if the block does not have it."""
-        return next((at for at in range(len(self.transactions)) if self._hash_at(at) == transaction_hash), None)
-
     def transaction_at(self, position: int) -> Transaction:
         """Decode a transaction, except for its access list: anybody can send one that takes 0.1 s to decode.
 
         So `access_list` is empty, and `intrinsic_gas` omits its cost. The hash is computed only once.
         """
         raw = self.transactions[position]
-        transaction = decode_transaction(_without_access_list(raw), self._hash_at(position))
+        transaction = decode_transaction(_without_access_list(raw), self.hash_at(position))
         transaction.raw = raw  # the sender has signed these bytes
         return transaction
 
-    def _hash_at(self, position: int) -> bytes:
+    def hash_at(self, position: int) -> bytes:
+        """The hash of a transaction."""
         if position not in self._hashes:
             self._hashes[position] = keccak256(self.transactions[position])
         return self._hashes[position]
@@ -111,10 +110,33 @@ def check_validators(header: Header, validators: Sequence[bytes]) -> None:
 
 
 def receipt_at(block: FinalBlock, index: int) -> tuple[TransactionReceipt, int]:
-    """The receipt of a checked block's transaction, and the gas that this transaction alone used."""
-    receipt = decode_receipt(block.receipts[index], is_certified=True)
-    before = decode_receipt(block.receipts[index - 1], is_certified=True).cumulative_gas_used if index else 0
-    return receipt, receipt.cumulative_gas_used - before
+    """The receipt of a checked block's transaction, and the gas that this transaction alone used.
+
+    The receipt has the events of native contracts, but not those of EVM code: anybody can emit thousands of these. To
+    read them, use `events_at`.
+    """
+    encoded = block.receipts[index]
+    kind, succeeded, gas = read_outcome(encoded)
+    gas_before = read_outcome(block.receipts[index - 1])[2] if index else 0
+    # The first event tells: EVM code can call only the views of native contracts, and these never call EVM code.
+    if any(is_reserved(_event(first).address) for first in _encoded_events(encoded, 1)):
+        return decode_receipt(encoded, is_certified=True), gas - gas_before
+    return TransactionReceipt(kind, succeeded, gas), gas - gas_before
+
+
+def events_at(block: FinalBlock, index: int, count_max: int) -> tuple[list[EventLog], int]:
+    """The first `count_max` events of a checked block's transaction, and the number of all its events."""
+    events = _encoded_events(block.receipts[index])
+    return [_event(encoded) for encoded in events[:count_max]], len(events)
+
+
+def _encoded_events(receipt: bytes, count: int | None = None) -> list[bytes]:
+    fields = rlp.split_list(receipt[1:] if receipt[0] < 0x80 else receipt)  # a typed receipt begins with its type
+    return rlp.split_list(fields[-1], count)
+
+
+def _event(encoded: bytes) -> EventLog:
+    return event_log_of(rlp.decode(encoded))
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,9 +8,9 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.records import Outcome, read_cast_event
 from chain.contracts.elections.roll import unpack_entries
 from chain.errors import LedgerError
-from chain.receipt import TransactionReceipt, decode_receipt
+from chain.receipt import TransactionReceipt
 from chain.transaction import Transaction
-from light.checking.proofs import FinalBlock
+from light.checking.proofs import FinalBlock, receipt_at
 from light.checking.records import ELECTIONS_ABI, Ballot, ballots_of
 
 _CHANGE_ROLL = ELECTIONS_ABI.functions["changeRoll"].id
@@ -64,7 +64,7 @@ def read_cast(transaction: Transaction, receipt: TransactionReceipt, timestamp: 
 
 def accepted_ballots(block: FinalBlock, position: int, election: int) -> Iterator[tuple[int, Ballot]]:
     """Yield the log index and the ballot for each ballot that a verified block's transaction added to an election."""
-    receipt = decode_receipt(block.receipts[position], is_certified=True)
+    receipt, _ = receipt_at(block, position)
     event = read_cast_event(receipt)
     if event is None or event.election != election:  # check the event first: decoding the transaction costs more
         return

@@ -12,7 +12,7 @@ faith. The barrier gives block 8, which only A has, and two are needed. B is ask
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from functools import partial
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
@@ -70,7 +70,7 @@ class Lookup(Generic[T]):
         chain: VerifiedChain,
         request: Request,
         read_height: Callable[[Any], int | None],
-        read_item: Callable[[FinalBlock], T],
+        read_item: Callable[[FinalBlock], Awaitable[T]],
     ) -> None:
         """Prepare the search.
 
@@ -200,7 +200,7 @@ class Lookup(Generic[T]):
             block = None
             try:
                 block = await self._chain.block(height)
-                return self._read_item(block)
+                return await self._read_item(block)
             except NoValidator as error:
                 self._wrong[height] = str(error)
                 if block is None:

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Mappin
 from dataclasses import dataclass, replace
 from functools import partial
 from hashlib import sha256
+from itertools import groupby
 from typing import Any, NamedTuple, TypeVar
 
 from chain import hexes
@@ -27,7 +28,6 @@ from chain.contracts.layout import data_slot
 from chain.contracts.trustees import document_parts, group_of, read_ceremony
 from chain.election.state import ElectionState
 from chain.finality import quorum, tolerance
-from chain.receipt import decode_receipt
 from chain.rules import NEWEST, VERSION_SLOT, UnknownRules
 from chain.secret.ballot import BallotForm, Ciphertext
 from chain.secret.ceremony import trustees_text
@@ -73,6 +73,7 @@ from light.reading.finding import Consistency, Lookup
 from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.admission.fairness import Allowance
+from serving.admission.pacing import Pace
 from serving.admission.reads import is_for_reader, keep_slot_for, without_slot
 from serving.process.tasks import mark_retrieved
 from serving.process.workers import compute
@@ -277,20 +278,21 @@ class ChainReader:
     async def anchors(self, first: int, count: int) -> list[ChainRecord]:
         """Read `count` anchors starting at log index `first`, and verify each against its block. All must exist."""
 
-        async def check(anchor: Any, at_once: asyncio.Semaphore) -> ChainRecord:
+        async def check(height: int, listed: list[Any], at_once: asyncio.Semaphore) -> list[ChainRecord]:
             async with at_once:
-                block = await self.block(int(anchor[5]))
-            record = _find_anchor(block, bytes(anchor[1]))
-            if record.index != int(anchor[0]):
+                records = await _find_anchors(await self.block(height), [bytes(anchor[1]) for anchor in listed])
+            if [record.index for record in records] != [int(anchor[0]) for anchor in listed]:
                 raise NoValidator("a validator lists an anchor under a wrong index")
-            return record
+            return records
 
         async def ask(validator: Validator) -> list[ChainRecord]:
             (stored,) = await self.view_at(validator, ANCHORS_ABI, "anchors", first, count)
             if [int(anchor[0]) for anchor in stored] != list(range(first, first + count)):
                 raise NoValidator("the validator did not list exactly the requested anchors")
             at_once = asyncio.Semaphore(BLOCKS_AT_ONCE)
-            return await asyncio.gather(*(check(anchor, at_once) for anchor in stored))
+            by_block = groupby(stored, lambda anchor: int(anchor[5]))
+            parts = await asyncio.gather(*(check(height, list(listed), at_once) for height, listed in by_block))
+            return [record for part in parts for record in part]
 
         return await self._pool.first_proof("these anchors", ask)
 
@@ -337,10 +339,12 @@ class ChainReader:
     async def find_ballot(self, election: int, record_id: bytes, consistency: Consistency) -> ChainRecord | None:
         """The ballot with this record id (32 bytes), even if a later one has replaced it."""
 
-        def read(block: FinalBlock) -> BallotRun:
-            if (kept := self.kept_run(election, record_id)) is not None:  # by another reader of that block
+        async def read(block: FinalBlock) -> BallotRun:
+            # Another reader of this block may keep the run: before the search, or while the search yields.
+            positions = [] if self.kept_run(election, record_id) else await _positions_with(block, record_id)
+            if (kept := self.kept_run(election, record_id)) is not None:
                 return kept
-            position, index, accepted = _locate_ballot(block, election, b"", record_id)
+            position, index, accepted = await _locate_ballot(block, positions, election, b"", record_id)
             return self._keep_run(block, position, accepted, index)
 
         run = self.kept_run(election, record_id)
@@ -368,8 +372,9 @@ class ChainReader:
         The other levels return the latest ballot that a validator shows.
         """
 
-        def read(block: FinalBlock) -> ChainRecord:
-            position, index, accepted = _locate_ballot(block, election.id, nullifier, b"")
+        async def read(block: FinalBlock) -> ChainRecord:
+            positions = await _positions_with(block, nullifier)
+            position, index, accepted = await _locate_ballot(block, positions, election.id, nullifier, b"")
             return ChainRecord.at(block, position, accepted[index], index)
 
         lookup = self._view_lookup(ELECTIONS_ABI, _BY_NULLIFIER, (election.id, nullifier), read)
@@ -404,11 +409,14 @@ class ChainReader:
 
         Only FRESH uses the `facts`: whether an anchor is accepted must not depend on what readers have looked up.
         """
+
+        async def read(block: FinalBlock) -> ChainRecord:
+            return (await _find_anchors(block, [batch_id]))[0]
+
         key = "anchor", batch_id
         uses_facts = consistency is Consistency.FRESH
         if uses_facts and (kept := self.facts.find(ChainRecord, key)) is not None:
             return kept
-        read = partial(_find_anchor, batch_id=batch_id)
         found = await self._view_lookup(ANCHORS_ABI, "anchorOf", (batch_id,), read).find(consistency)
         if uses_facts and found is not None:
             self.facts.keep(found, [key], found.location.block_number, ())
@@ -417,10 +425,13 @@ class ChainReader:
     async def find_transaction(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
         """A transaction's verified block, and its position there."""
 
-        def read(block: FinalBlock) -> tuple[FinalBlock, int]:
-            if (position := block.position_of(transaction_hash)) is None:
-                raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
-            return block, position
+        async def read(block: FinalBlock) -> tuple[FinalBlock, int]:
+            pace = Pace()
+            for position in range(len(block.transactions)):
+                if block.hash_at(position) == transaction_hash:
+                    return block, position
+                await pace.yield_to_loop()
+            raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
 
         request = "eth_getTransactionReceipt", (hexes.data(transaction_hash),)
         return await Lookup(self._pool, self, request, partial(_height_in, "blockNumber"), read).find(Consistency.FRESH)
@@ -428,7 +439,7 @@ class ChainReader:
     async def find_block(self, block_hash: bytes) -> FinalBlock | None:
         """The verified block with this hash. Block 0 is not found, since it has no certificate."""
 
-        def read(block: FinalBlock) -> FinalBlock:
+        async def read(block: FinalBlock) -> FinalBlock:
             if block.header.hash != block_hash:
                 raise NoValidator(f"a validator wrongly claims that block {block.header.number} has this hash")
             return block
@@ -445,7 +456,7 @@ class ChainReader:
         return await self.block(height) if 1 <= height <= self.head.number else None
 
     def _view_lookup(
-        self, abi: Abi, name: str, arguments: Sequence[object], read: Callable[[FinalBlock], T]
+        self, abi: Abi, name: str, arguments: Sequence[object], read: Callable[[FinalBlock], Awaitable[T]]
     ) -> Lookup[T]:
         """A lookup by a contract's view of a record, whose last field is the height of the record's block."""
 
@@ -777,31 +788,50 @@ def _check_count(form: BallotForm, group: TrusteeGroup, found: Decryptions, coun
     check_counts(form, [group], found.sums, parts, counts)
 
 
-def _locate_ballot(
-    block: FinalBlock, election: int, nullifier: bytes, record_id: bytes
+async def _positions_with(block: FinalBlock, id_: bytes) -> list[int]:
+    """The positions of the transactions whose bytes contain an id. The others need not be decoded."""
+    positions = []
+    pace = Pace()
+    for position, raw in enumerate(block.transactions):
+        await pace.yield_to_loop()
+        if id_ in raw:
+            positions.append(position)
+    return positions
+
+
+async def _locate_ballot(
+    block: FinalBlock, positions: Sequence[int], election: int, nullifier: bytes, record_id: bytes
 ) -> tuple[int, int, dict[int, Ballot]]:
-    """Find a block's last accepted ballot with these ids, of which one may be empty. Raises NoValidator.
+    """Find the last accepted ballot with these ids (one may be empty) at a block's `positions`. Raises NoValidator.
 
     Returns its transaction's position, its index in the log, and all that the transaction has logged, by index.
     """
-    for position, raw in reversed(list(enumerate(block.transactions))):
-        if (nullifier or record_id) not in raw:  # a quick test, so that most transactions need not be decoded
-            continue
+    pace = Pace()
+    for position in reversed(positions):
         accepted = dict(accepted_ballots(block, position, election))
         for index, ballot in reversed(accepted.items()):
             if record_id in (b"", ballot.record_id) and nullifier in (b"", ballot.nullifier):
                 return position, index, accepted
+        await pace.yield_to_loop()  # anybody can send transactions that contain the id
     raise NoValidator(f"a validator wrongly claims that the ballot is in block {block.header.number}")
 
 
-def _find_anchor(block: FinalBlock, batch_id: bytes) -> ChainRecord:
+async def _find_anchors(block: FinalBlock, batch_ids: Sequence[bytes]) -> list[ChainRecord]:
+    """Find anchors in one pass through a block. `batch_ids` must be in the log's order. Raises NoValidator."""
+    found: list[ChainRecord] = []
+    pace = Pace()
     for position, raw in enumerate(block.transactions):
+        await pace.yield_to_loop()
+        batch_id = batch_ids[len(found)]
         if batch_id not in raw:
             continue
-        for anchored in read_anchored(decode_receipt(block.receipts[position], is_certified=True)):
+        receipt, _ = receipt_at(block, position)
+        for anchored in read_anchored(receipt):  # a transaction has at most one
             if anchored.batch_id == batch_id:
                 record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
-                return ChainRecord.at(block, position, record, anchored.index)
+                found.append(ChainRecord.at(block, position, record, anchored.index))
+        if len(found) == len(batch_ids):
+            return found
     raise NoValidator(f"a validator wrongly claims that the anchor is in block {block.header.number}")
 
 

@@ -11,6 +11,7 @@ from light.checking.records import Ballot, Refusal
 from light.following.pool import NoValidator
 from portal.explorer import responses
 from portal.explorer.blocks import CONTENTS_MAX, TEXT_MAX, cut
+from serving.admission.pacing import Pace
 
 
 async def ballots_view(
@@ -28,7 +29,9 @@ async def ballots_view(
             election = await gateway.elections.get(page[0].election)
             questions = () if election is None else election.definition.questions
     shown: list[responses.ShownBallot] = []
+    pace = Pace()
     for position, ballot in enumerate(page, first):
+        await pace.yield_to_loop()
         outcome = None if cast is None else Outcome(cast.outcomes[position])
         index = None
         if cast is not None and outcome == Outcome.ACCEPTED:

@@ -18,6 +18,7 @@ from light.checking.records import placeholder_call
 from light.following.pool import NoValidator
 from portal.explorer import responses
 from portal.explorer.live import seals_view
+from serving.admission.pacing import Pace
 from serving.text.plural import counted
 
 CONTRACTS: Mapping[bytes, NativeContract] = contracts_of(NEWEST)
@@ -85,16 +86,18 @@ class Titles:
         return self._known[election]
 
 
-async def summarise_block(gateway: Gateway, block: FinalBlock) -> responses.BlockLine:
+async def summarise_block(gateway: Gateway, block: FinalBlock, pace: Pace) -> responses.BlockLine:
     """Summarise a block for the block list. Identical descriptions are listed once, with their count.
 
-    Ballots come first, and steps of the trustees' key ceremony last.
+    Ballots come first, and steps of the trustees' key ceremony last. The blocks of one list share `pace`, since
+    many small blocks take as long as a large one.
     """
     titles = Titles(gateway)
     ballots: Counter[int] = Counter()
     others: Counter[str] = Counter()
     ceremony: Counter[str] = Counter()
     for index in range(len(block.transactions)):
+        await pace.yield_to_loop()
         receipt, _ = receipt_at(block, index)
         cast = read_cast_event(receipt)
         if cast is None:
@@ -129,6 +132,11 @@ async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> respons
     count = len(block.transactions)
     titles = Titles(gateway)
     part = range(first, min(first + CONTENTS_MAX, count))
+    contents = []
+    pace = Pace()
+    for index in part:
+        await pace.yield_to_loop()
+        contents.append(await transaction_view(gateway, block, index, titles))
     return {
         **seals_view(gateway, header, block.certificate),
         "parent_hash": hex_of(header.parent_hash),
@@ -138,7 +146,7 @@ async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> respons
         "header": hex_of(header.encoded),
         "seals": [hex_of(seal) for seal in block.certificate.seals],
         "transactions": count,
-        "contents": [await transaction_view(gateway, block, index, titles) for index in part],
+        "contents": contents,
         "next_first": part.stop if part.stop < count else None,
     }
 

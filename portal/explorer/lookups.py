@@ -20,6 +20,7 @@ from portal.explorer.blocks import block_view, summarise_block
 from portal.explorer.search import LOOKUPS, ROOTS_NOTE, search
 from portal.explorer.transactions import whole_transaction
 from serving.admission.fairness import CLIENT
+from serving.admission.pacing import Pace
 from serving.admission.rate_limit import RateLimiter
 from serving.admission.reads import take_slot
 
@@ -115,8 +116,9 @@ async def blocks(request: web.Request) -> Json[responses.BlockPage]:
         lines |= explorer.cached(heights)
         if missing := [height for height in heights if height not in lines]:
             explorer.charge(request, missing[-1] - missing[0] + 1)
+            pace = Pace()
             async for block in gateway.chain.blocks(missing[0], missing[-1]):
-                lines[block.header.number] = line = await summarise_block(gateway, block)
+                lines[block.header.number] = line = await summarise_block(gateway, block, pace)
                 explorer.cache(block.header.number, line)
     shown = [lines[height] for height in reversed(heights)]
     return respond({"blocks": shown, "next_before": first if first > 1 else None, "height": head})
@@ -129,10 +131,11 @@ async def _filled(request: web.Request, last: int, limit: int) -> list[responses
     explorer.charge(request, 1)
     found: list[responses.BlockLine] = []
     await take_slot(is_bulk=True)
+    pace = Pace()
     for height in await gateway.chain.reported_filled_heights(last, limit):
         if (line := explorer.cached([height]).get(height)) is None:
             explorer.charge(request, 1)
-            line = await summarise_block(gateway, await gateway.chain.block(height))
+            line = await summarise_block(gateway, await gateway.chain.block(height), pace)
             explorer.cache(height, line)
         if not line["empty"]:
             found.append(line)

@@ -11,7 +11,7 @@ from chain.hexes import data as hex_of
 from chain.receipt import EventLog
 from chain.transaction import Transaction
 from gateway.service import Gateway
-from light.checking.proofs import FinalBlock, receipt_at
+from light.checking.proofs import FinalBlock, events_at, receipt_at
 from light.checking.records import ballots_of
 from portal.explorer import responses
 from portal.explorer.ballots import ballots_view
@@ -36,10 +36,11 @@ async def whole_transaction(
     is_creation = receipt.succeeded and not transaction.to
     ballots = ballots_of(transaction.to, transaction.data, block.header.timestamp)
     cast = read_cast_event(receipt)
+    events, event_count = events_at(block, index, EVENTS_MAX)
     return {
         **await transaction_view(gateway, block, index),
-        "events": [native_event(log) or _foreign_event(log, with_bytes) for log in receipt.event_logs[:EVENTS_MAX]],
-        "event_count": len(receipt.event_logs),
+        "events": [native_event(log) or _foreign_event(log, with_bytes) for log in events],
+        "event_count": event_count,
         "ballots": await ballots_view(gateway, ballots, cast, first_ballot, with_choices=with_bytes),
         "ballot_count": len(ballots),
         "nonce": transaction.nonce,

@@ -110,3 +110,8 @@ def test_items_are_bounded(nested: Any) -> None:
     assert rlp.decode(encoded, items_max=10) == nested
     with pytest.raises(rlp.RlpError, match="more items"):
         rlp.decode(encoded, items_max=7)
+
+
+@given(st.lists(items, max_size=6), st.none() | st.integers(0, 7))
+def test_a_list_is_split_into_its_first_items(listed: list[Any], count: int | None) -> None:
+    assert rlp.split_list(oracle.encode(listed), count) == [oracle.encode(item) for item in listed[:count]]
