@@ -10,7 +10,6 @@ import os
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from hashlib import sha256
 from typing import BinaryIO, NamedTuple
 
 import orjson
@@ -159,11 +158,6 @@ class RecordWriter:
             voters.update(record[:32] for record in records if needs_voters)
             await out.write(b"".join(records))
         return voters
-
-
-def content_hash(snapshot: Snapshot) -> bytes:
-    """A hash that differs for any two records that differ: the snapshot's proofs determine all the rest."""
-    return sha256(snapshot.head + snapshot.storage).digest()
 
 
 def _setup(paper: Paper, trustees: str, roll: bytes, voters: Iterable[bytes], facts: Facts) -> Event:

@@ -12,16 +12,16 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
-from hashlib import sha256
+from hashlib import file_digest, sha256
 from pathlib import Path
 
 from chain.contracts.elections.roll import ENTRY
 from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
-from chain.secret.archive import BLOCK_BYTES, InvalidArchive, read_entry
+from chain.secret.archive import BLOCK_BYTES, read_entry
 from light.checking.record_format import END, FORMAT
 from light.reading.definitions import ProvenElection, ProvenTally
-from light.reading.record_writer import RecordWriter, Snapshot, content_hash
+from light.reading.record_writer import RecordWriter, Snapshot
 from serving.admission.fairness import Allowance
 from serving.admission.reads import leave_slot, take_slot
 from serving.disk.files import sync_file
@@ -40,12 +40,14 @@ _UNFINISHED = ".partial"
 class RecordFile:
     """A record on the disk, named ELECTION-VERSION-CONTENT.record: three hashes in hex.
 
-    `archive` is the range of its bytes that is Belenios' archive; empty if it has none.
+    `archive` is the range of its bytes that is Belenios' archive; empty if it has none. `modified_ns` is the time at
+    which the file was last changed, as of the check of its hash.
     """
 
     path: Path
     size: int
     archive: range
+    modified_ns: int
     readers: int = 0
 
     @property
@@ -59,11 +61,19 @@ class RecordFile:
 
     @property
     def content(self) -> str:
-        """Names the record's bytes, which also depend on the block that proves the state."""
+        """The hash of the record's bytes, which also depend on the block that proves the state."""
         return self.path.stem.split("-")[2]
 
+    def is_intact(self) -> bool:
+        """Whether the file is still there, and has not been changed since its hash was checked."""
+        try:
+            status = self.path.stat()
+        except FileNotFoundError:
+            return False
+        return (status.st_size, status.st_mtime_ns) == (self.size, self.modified_ns)
+
     async def send(self, wanted: range, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Write these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk.
+        """Write these bytes of the file. Raises OSError if it is damaged or evicted: slow readers cannot fill the disk.
 
         Each part is a lookup of its own, so that many downloads at once take turns. Also raises as `take_slot`.
         """
@@ -76,7 +86,10 @@ class RecordFile:
 
     def _read(self, at: int, size: int) -> bytes:
         with self.path.open("rb", buffering=0) as file:
-            return os.pread(file.fileno(), size, at)
+            part = os.pread(file.fileno(), size, at)
+        if not self.is_intact():
+            raise OSError(f"{self.path} was changed during a download")
+        return part
 
 
 class RecordFiles:
@@ -149,21 +162,20 @@ class RecordFiles:
                 self._rest_until_s[lane] = time.monotonic() + (time.monotonic() - began_s)
 
     async def _find(self, version: str) -> RecordFile | None:
+        """The file of a version, unless it is missing or damaged. Writing the version again replaces such a file."""
         found = self._files.get(version)
-        if found is None or await in_thread(found.path.is_file):
-            return found
-        self._files.pop(version, None)
-        return None
+        return found if found is not None and await in_thread(found.is_intact) else None
 
     async def _write(self, snapshot: Snapshot, version: str) -> RecordFile:
         election = snapshot.facts.stored.definition_hash[:16].hex()
-        path = self._folder / f"{election}-{version}-{content_hash(snapshot)[:16].hex()}{_ENDING}"
         await in_thread(self._folder.mkdir, parents=True, exist_ok=True)
         descriptor, unfinished = await in_thread(tempfile.mkstemp, _UNFINISHED, dir=self._folder)
         try:
             with os.fdopen(descriptor, "w+b") as out:
                 await self._writer.write(snapshot, out)
                 await in_thread(sync_file, descriptor)
+            content = await in_thread(_content_hash, Path(unfinished))
+            path = self._folder / f"{election}-{version}-{content}{_ENDING}"
             await in_thread(os.replace, unfinished, path)
         except OSError:
             await self._evict(None, 0)  # the disk may be full of records, so make room for the next attempt
@@ -196,9 +208,22 @@ class RecordFiles:
         """At the first call, take over the records that an earlier process left in the folder."""
         async with self._loading:
             if not self._is_loaded:
-                self._files = await in_thread(_scan, self._folder)
-                self._is_loaded = True
+                await in_thread(self._scan)
                 await self._evict(None, self._bytes_max)
+
+    def _scan(self) -> None:
+        """Check the files' hashes. The result is kept even if the caller has hung up, so that this is done once."""
+        files: dict[str, RecordFile] = {}
+        for path in sorted(self._folder.glob("*" + _ENDING), key=lambda path: path.stat().st_mtime):
+            if path.stem.count("-") != 2:
+                continue
+            is_damaged = not path.stem.endswith(_content_hash(path))
+            if is_damaged or files.setdefault((file := _examine(path)).version, file) is not file:
+                path.unlink()
+        for path in self._folder.glob("*" + _UNFINISHED):
+            path.unlink()
+        self._files = files
+        self._is_loaded = True
 
 
 def _version(stored: Election, state: ElectionState, roll_hash: bytes, log_size: int) -> str:
@@ -207,28 +232,20 @@ def _version(stored: Election, state: ElectionState, roll_hash: bytes, log_size:
     return sha256(FORMAT + stored.definition_hash + roll_hash + repr(changing).encode()).hexdigest()[:32]
 
 
-def _scan(folder: Path) -> dict[str, RecordFile]:
-    files: dict[str, RecordFile] = {}
-    for path in sorted(folder.glob("*" + _ENDING), key=lambda path: path.stat().st_mtime):
-        try:
-            if path.stem.count("-") == 2 and files.setdefault((file := _examine(path)).version, file) is not file:
-                path.unlink()
-        except InvalidArchive:
-            path.unlink()
-    for path in folder.glob("*" + _UNFINISHED):
-        path.unlink()
-    return files
+def _content_hash(path: Path) -> str:
+    with path.open("rb") as file:
+        return file_digest(file, sha256).hexdigest()[:32]
 
 
 def _examine(path: Path) -> RecordFile:
-    """Find the archive in a record, by its headers. Raises InvalidArchive if the file is cut short."""
-    size = path.stat().st_size
+    """Find the archive in a record, by its headers."""
+    status = path.stat()
     at = 0
     archive = range(0)
     with path.open("rb", buffering=0) as file:
-        while at != size - len(END):
+        while at != status.st_size - len(END):
             entry = read_entry(os.pread(file.fileno(), BLOCK_BYTES, at))
             if entry.name.endswith(".bel"):
                 archive = range(at + BLOCK_BYTES, at + BLOCK_BYTES + entry.size)
             at += BLOCK_BYTES + entry.size + len(entry.padding)
-    return RecordFile(path, size, archive)
+    return RecordFile(path, status.st_size, archive, status.st_mtime_ns)

@@ -500,11 +500,12 @@ async def test_a_download_holds_no_part_while_it_queues(tmp_path: Path, monkeypa
         await asyncio.sleep(0.01)  # the thread that has read it lets go of it
 
     held: list[int] = []
-    size = (tmp_path / "record").write_bytes(bytes(9 * record_files.PART_BYTES))
+    path = tmp_path / "record"
+    size = path.write_bytes(bytes(9 * record_files.PART_BYTES))
     monkeypatch.setattr(record_files, "take_slot", take_slot)
     tracemalloc.start()
     try:
-        await record_files.RecordFile(tmp_path / "record", size, range(0)).send(range(size), write)
+        await record_files.RecordFile(path, size, range(0), path.stat().st_mtime_ns).send(range(size), write)
     finally:
         tracemalloc.stop()
     assert min(held[1:]) < record_files.PART_BYTES

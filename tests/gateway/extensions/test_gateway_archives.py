@@ -1,6 +1,8 @@
 """A gateway serves elections' records and archives as files, and bounds the work and the disk space that they take."""
 
 import asyncio
+import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -195,3 +197,48 @@ async def test_refusals(network: Network) -> None:
             (RECORD, "no-room"),
         ):
             assert (await api.get(path, headers={"X-API-Key": key})).json()["code"] == code
+
+
+DAMAGES: dict[str, Callable[[bytes], bytes]] = {
+    "512 bytes short": lambda whole: whole[:-512],
+    "1,024 bytes short": lambda whole: whole[:-1024],
+    "empty": lambda _: b"",
+    "without its first entry": lambda whole: whole[1024:],
+    "one bit": lambda whole: whole[:1600] + bytes([whole[1600] ^ 1]) + whole[1601:],
+    "longer": lambda whole: whole + bytes(512),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_running", [True, False])
+async def test_a_damaged_file_is_written_anew(network: Network, written: list[int], is_running: bool) -> None:
+    Meeting(network.node).create("open").vote(YES, NO)
+    for name, damage in DAMAGES.items():
+        async with network.gateway() as (gateway, api):
+            await caught_up(gateway, network)
+            whole = (await api.get(RECORD)).content
+            (file,) = files_of(network)
+            written.clear()
+            before = file.stat()
+            file.write_bytes(damage(whole))
+            # A disk's decay leaves the time as it was. A write changes it, but a file system's clock is coarse.
+            os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns + is_running * 10**9))
+            if is_running:
+                assert (await api.get(RECORD)).content == whole, name
+        async with network.gateway() as (gateway, api):
+            await caught_up(gateway, network)
+            assert (await api.get(RECORD)).content == whole, name
+        assert (written, files_of(network)) == ([1], [file]), name
+
+
+async def test_a_download_breaks_off_if_its_file_is_damaged_meanwhile(tmp_path: Path) -> None:
+    async def write(part: bytes) -> None:
+        parts.append(part)
+        os.truncate(path, size - 512)
+
+    parts: list[bytes] = []
+    path = tmp_path / "record"
+    size = path.write_bytes(bytes(2 * record_files.PART_BYTES))
+    with pytest.raises(OSError, match="was changed during a download"):
+        await record_files.RecordFile(path, size, range(0), path.stat().st_mtime_ns).send(range(size), write)
+    assert len(parts) == 1
