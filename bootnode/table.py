@@ -106,7 +106,7 @@ class RecordTable:
             raise InvalidRecordTable(f"expected a table of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()
         if document.get("genesisHash") != genesis_hash:
-            raise InvalidRecordTable(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
+            raise InvalidRecordTable(f"genesisHash is {document.get('genesisHash')!r:.80}, expected {genesis_hash}")
         records = document.get("records")
         if not isinstance(records, list):
             raise InvalidRecordTable("records: expected a list")

@@ -14,7 +14,7 @@ def parse_address(text: str) -> bytes:
     An all-lowercase or all-uppercase address has no checksum, as in all of Ethereum's tools.
     """
     if not _ADDRESS.fullmatch(text):
-        raise ValueError(f"expected an address, 0x and 40 hex digits, not '{text}'")
+        raise ValueError(f"expected an address, 0x and 40 hex digits, not '{text:.80}'")
     digits, address = text[2:], bytes.fromhex(text[2:])
     if digits not in (digits.lower(), digits.upper()) and text != with_checksum(address):
         raise ValueError(f"'{text}' has a wrong checksum (EIP-55): a digit is mistyped; copy the address again")

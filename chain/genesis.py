@@ -137,7 +137,7 @@ def parse_genesis(document: Mapping[str, object]) -> Genesis:
     """
     for name in document:
         if name not in _FIELDS:
-            raise GenesisError(f"genesis field '{name}' is unknown; expected only {', '.join(_FIELDS)}")
+            raise GenesisError(f"genesis field '{name:.80}' is unknown; expected only {', '.join(_FIELDS)}")
     anyone = document.get("anyoneCreatesElections", False)
     if not isinstance(anyone, bool):
         raise GenesisError(f"genesis field 'anyoneCreatesElections' is {short_repr(anyone)}; expected true or false")
@@ -444,7 +444,7 @@ def _names(value: object) -> dict[bytes, str]:
     for key, name in value.items():
         if not isinstance(name, str) or not 1 <= len(name) <= NAME_CHARS_MAX:
             raise GenesisError(
-                f"genesis field 'names.{key}' is {short_repr(name)}; expected up to {NAME_CHARS_MAX} characters"
+                f"genesis field 'names.{key:.80}' is {short_repr(name)}; expected up to {NAME_CHARS_MAX} characters"
             )
         names[_address(key, "names")] = name
     return names

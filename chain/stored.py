@@ -11,7 +11,7 @@ from itertools import repeat
 import msgpack
 
 from chain import keyspace
-from chain.errors import LedgerError
+from chain.errors import LedgerError, describe
 from chain.receipt import BLOOM_BYTES, EMPTY_BLOOM, EventLog, event_log_of, logs_bloom
 from chain.transaction import Transaction
 from merkle import rlp
@@ -42,7 +42,7 @@ def unpack_stored(data: bytes) -> tuple[bytes, list[bytes], bytes]:
     try:
         header, raws, senders = msgpack.unpackb(data, use_list=True, raw=False)
     except (ValueError, msgpack.UnpackException) as error:
-        raise LedgerError(f"a stored block is damaged: {error}") from None
+        raise LedgerError(f"a stored block is damaged: {describe(error)}") from None
     return whole_header(header), raws, senders
 
 
@@ -72,7 +72,7 @@ def unpack_receipts(data: bytes, blooms: Sequence[bytes] | None = None) -> list[
         known: Iterable[bytes | None] = repeat(None, len(cuts)) if blooms is None else blooms
         return [_with_bloom(cut, bloom) for cut, bloom in zip(cuts, known, strict=True)]
     except _DAMAGE as error:
-        raise LedgerError(f"stored receipts are damaged: {error}") from None
+        raise LedgerError(f"stored receipts are damaged: {describe(error)}") from None
 
 
 def split_receipts(data: bytes, count: int) -> list[bytes]:
@@ -82,12 +82,12 @@ def split_receipts(data: bytes, count: int) -> list[bytes]:
         if len(cuts) != count:
             raise ValueError(f"expected {count} receipts, found {len(cuts)}")
     except _DAMAGE as error:
-        raise LedgerError(f"stored receipts are damaged: {error}") from None
+        raise LedgerError(f"stored receipts are damaged: {describe(error)}") from None
     return cuts
 
 
 def read_outcome(cut: bytes) -> tuple[int, bool, int]:
-    """A cut's transaction type, whether the transaction succeeded, and the cumulative gas used."""
+    """The type of a transaction, whether it succeeded, and the cumulative gas used: from a cut, or a whole receipt."""
     at = _gas_at(cut)
     gas = cut[at] if cut[at] < 0x80 else int.from_bytes(cut[at + 1 : at + cut[at] - 0x7F], "big")
     return cut[0] if cut[0] < 0x80 else 0, cut[at - 1] == 1, gas
@@ -109,7 +109,7 @@ def read_event_logs(cut: bytes) -> tuple[EventLog, ...]:
     try:
         return _event_logs(cut[_bloom_at(cut) :])
     except _DAMAGE as error:
-        raise LedgerError(f"stored receipts are damaged: {error}") from None
+        raise LedgerError(f"stored receipts are damaged: {describe(error)}") from None
 
 
 def _gas_at(receipt: bytes) -> int:

@@ -134,7 +134,8 @@ def read_archive(first: Entry, read: Read) -> Iterator[Event]:
     try:
         timestamp = int(json.loads(head := read_content(read, first, BLOCK_BYTES))["timestamp"])
         if head != _first_text(timestamp) or first.timestamp != min(timestamp, _OCTAL_MAX):
-            raise InvalidArchive(f"the archive begins with {head!r:.80}, expected version 1 and its own timestamp")
+            shown = head.decode(errors="replace")
+            raise InvalidArchive(f"the archive begins with {shown!r:.80}, expected version 1 and its own timestamp")
         yield from _read_events(read, first.timestamp)
     except InvalidArchive:
         raise

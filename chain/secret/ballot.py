@@ -121,7 +121,9 @@ def read_election(text: str) -> BallotForm:
         raise ValueError(f"the election is {text!r:.60}, expected an object")
     if document.get("version") != 1 or document.get("group") != "Ed25519":
         version, group = document.get("version"), document.get("group")
-        raise UnsupportedElection(f"the election has version {version!r} and group {group!r:.60}, not 1 and 'Ed25519'")
+        raise UnsupportedElection(
+            f"the election has version {version!r:.60} and group {group!r:.60}, not 1 and 'Ed25519'"
+        )
     listed = document.get("questions")
     if not isinstance(listed, list) or not listed:
         raise ValueError("the election's 'questions' must be a list that is not empty")
@@ -154,7 +156,9 @@ def _read_question(document: Any) -> Question:
     if not is_summed:
         return Question(text, tuple(map(Option, options)), type="rank")
     if type(low) is not int or type(high) is not int or not 0 <= low <= high <= len(options):
-        raise ValueError(f"the question has min {low!r} and max {high!r}, expected 0 ≤ min ≤ max ≤ {len(options)}")
+        raise ValueError(
+            f"the question has min {low!r:.60} and max {high!r:.60}, expected 0 ≤ min ≤ max ≤ {len(options)}"
+        )
     return Question(text, tuple(map(Option, options)), low, high, blank)
 
 

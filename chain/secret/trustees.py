@@ -88,11 +88,14 @@ def read_trustees(text: str) -> tuple[TrusteeGroup, ...]:
 
     The trustees of all groups are numbered consecutively, from 1.
     """
-    with reraise_as(InvalidTrustees, "document of trustees"):
-        document = json.loads(text)
-        if not isinstance(document, list) or not document or compact_json(document) != text:
-            raise ValueError("expected a list of trustees in compact JSON")
-        groups = tuple(_READERS[kind](content) for kind, content in document)
+    try:
+        with reraise_as(InvalidTrustees, "document of trustees"):
+            document = json.loads(text)
+            if not isinstance(document, list) or not document or compact_json(document) != text:
+                raise ValueError("expected a list of trustees in compact JSON")
+            groups = tuple(_READERS[kind](content) for kind, content in document)
+    except InvalidTrustees as error:  # shortened only here, since the contract stores the texts of the same checks
+        raise InvalidTrustees(f"{error!s:.300}") from None
     if sum(len(group.shares) for group in groups) > TRUSTEES_MAX:
         raise InvalidTrustees(f"there are more than {TRUSTEES_MAX} trustees")
     return groups
@@ -114,7 +117,7 @@ def _read_threshold(document: Any) -> TrusteeGroup:
     threshold, certificates = document["threshold"], document["certs"]
     count = len(certificates)
     if type(threshold) is not int or not 1 <= threshold <= count <= TRUSTEES_MAX:
-        raise InvalidTrustees(f"threshold {threshold!r} of {count} trustees, expected 1 to {count}")
+        raise InvalidTrustees(f"threshold {threshold!r:.60} of {count} trustees, expected 1 to {count}")
     signers = [read_certificate(one, i, count, threshold) for i, one in enumerate(certificates, 1)]
     polynomials = []
     for number, (signer, signed) in enumerate(zip(signers, document["coefexps"], strict=True), 1):

@@ -97,7 +97,7 @@ class _Writer:
     async def _post(self, path: str, body: object) -> None:
         attempt = await self._caller.send(HttpTarget.of(self._url, path).post(orjson.dumps(body), headers=WAIT))
         if attempt.outcome != ACCEPTED:
-            raise CommandError(f"POST {path}: {attempt.outcome} {attempt.body[:300]!r}")
+            raise CommandError(f"POST {path}: {attempt.outcome} {attempt.body[:300].decode(errors='replace')}")
 
 
 async def _prepare(writer: _Writer, count: int) -> list[Row]:
@@ -159,7 +159,8 @@ async def _measure_row(
                 attempt = await reader.send(request)
             times_s.append(time.monotonic() - began_s)
             if row.expected not in attempt.body and not wrong:
-                wrong.append(f"{row.name}: GET {path} lacks {row.expected.decode()}: {attempt.body[:300]!r}")
+                shown = attempt.body[:300].decode(errors="replace")
+                wrong.append(f"{row.name}: GET {path} lacks {row.expected.decode()}: {shown}")
             if time.monotonic() >= end_s:
                 return
 

@@ -6,6 +6,7 @@ Decoding is strict about types, lengths and counts.
 import msgpack
 
 from chain.block import Block, Decode, pack_block, unpack_block
+from chain.errors import describe
 from chain.finality import HEIGHT_MAX, ROUND_MAX, MessageKind, Statement
 from chain.signing import SIGNATURE_BYTES
 from chain.transaction import decode_transaction
@@ -73,7 +74,7 @@ def unpack_bytes(data: bytes) -> object:
             data, raw=False, strict_map_key=True, use_list=True, max_map_len=0, max_ext_len=0, max_str_len=0
         )
     except (ValueError, msgpack.UnpackException, RecursionError) as error:
-        raise InvalidMessage(f"not msgpack of the expected form: {error}") from None
+        raise InvalidMessage(f"not msgpack of the expected form: {describe(error)}") from None
 
 
 def _check_shape(data: bytes) -> None:

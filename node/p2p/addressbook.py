@@ -85,7 +85,7 @@ class AddressBook:
             raise InvalidAddressBook(f"expected an address book of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()
         if document.get("genesisHash") != genesis_hash:
-            raise InvalidAddressBook(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
+            raise InvalidAddressBook(f"genesisHash is {document.get('genesisHash')!r:.80}, expected {genesis_hash}")
         peers = document.get("peers")
         if not isinstance(peers, list) or len(peers) > PEERS_MAX:
             raise InvalidAddressBook(f"peers: expected a list of at most {PEERS_MAX} entries")
@@ -99,7 +99,7 @@ class AddressBook:
         address = bytes.fromhex(str(peer["address"])[2:])
         endpoint = str(peer["endpoint"])
         if len(address) != 20:
-            raise ValueError(f"address {peer['address']!r}: expected 20 bytes")
+            raise ValueError(f"address {peer['address']!r:.80}: expected 20 bytes")
         if endpoint:
             parse_endpoint(endpoint)
             self.learn_endpoint(address, endpoint)

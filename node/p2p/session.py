@@ -9,7 +9,7 @@ from dataclasses import astuple, dataclass, replace
 import msgpack
 
 from bootnode.endpoint import parse_endpoint
-from chain.errors import PeerError
+from chain.errors import PeerError, describe
 from node.consensus.link_quality import Link
 from node.p2p.events import Transit
 from node.p2p.framing import FrameDecoder, encode_frame
@@ -279,7 +279,7 @@ def _unpack_list(payload: bytes) -> list[object]:
     try:
         fields = msgpack.unpackb(payload, raw=False, strict_map_key=True, max_array_len=64, max_map_len=0)
     except (ValueError, msgpack.UnpackException, RecursionError) as error:
-        raise InvalidHello(f"the hello is not valid msgpack ({error})") from None
+        raise InvalidHello(f"the hello is not valid msgpack ({describe(error)})") from None
     if not isinstance(fields, list):
         raise InvalidHello("a hello: expected a list")
     return fields

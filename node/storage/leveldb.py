@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from chain.errors import OperatorError
+from chain.errors import OperatorError, describe
 from chain.formats import FORMAT, UNNUMBERED, check_format
 from node.storage.torntail import cut_torn_tail, without_last_edit
 from serving.disk.files import SHARED, delete, make_folder, sync_folder, write_atomically
@@ -68,11 +68,11 @@ class LevelDB:
             self._db = _open(path)
             self._sync_names()
         except plyvel.CorruptionError as error:
-            raise _damaged(path, error) from None
+            raise _damaged(path, _reason(error)) from None
         except (plyvel.IOError, OSError) as error:
             if "lock" in str(error).lower():
                 raise DatabaseError(f"another process uses the database {path}; stop it first") from None
-            raise DatabaseError(f"cannot open the database {path}: {error}") from None
+            raise DatabaseError(f"cannot open the database {path}: {_reason(error)}") from None
 
     def get(self, key: bytes) -> bytes | None:
         """The value of `key`. Data from the disk is checked against its checksum. Raises DatabaseError."""
@@ -159,7 +159,10 @@ class LevelDB:
     def _failed(self, error: Exception) -> DatabaseError:
         """Report a failure of the open database, and return the error to raise."""
         is_damage = isinstance(error, plyvel.CorruptionError)
-        failure = _damaged(self.path, error) if is_damage else DatabaseError(f"the database {self.path} fails: {error}")
+        reason = _reason(error)
+        failure = (
+            _damaged(self.path, reason) if is_damage else DatabaseError(f"the database {self.path} fails: {reason}")
+        )
         if self.on_failure is not None:
             self.on_failure(failure)
         return failure
@@ -198,9 +201,15 @@ def check_database_format(path: Path) -> bool:
     return True
 
 
-def _damaged(path: Path, error: object) -> DatabaseError:
+def _reason(error: Exception) -> str:
+    """An error's text. plyvel gives LevelDB's messages as bytes."""
+    message = error.args[0] if error.args else None
+    return message.decode(errors="replace") if isinstance(message, bytes) else describe(error)
+
+
+def _damaged(path: Path, reason: str) -> DatabaseError:
     return DamagedDatabase(
-        f"the database {path} is damaged ({error}); move it away and start again: "
+        f"the database {path} is damaged ({reason}); move it away and start again: "
         "the node fetches the chain from its peers"
     )
 

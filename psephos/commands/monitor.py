@@ -175,7 +175,7 @@ def _get(client: httpx.Client, url: str, *, optional: bool = False) -> bytes:
     if status != 200:
         raise Unavailable(f"{summary}: {content[:200].decode(errors='replace')}")
     if not content.lstrip().startswith((b"{", b"[")):  # such as a proxy's page, which says nothing about the log
-        raise Unavailable(f"the answer is not JSON: {content[:200]!r}")
+        raise Unavailable(f"the answer is not JSON: {content[:200].decode(errors='replace')!r}")
     return content
 
 

@@ -11,7 +11,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from chain import hexes, keyspace
 from chain.block import Header
-from chain.errors import CommandError, LedgerError, PeerError
+from chain.errors import CommandError, LedgerError, PeerError, describe
 from chain.finality import InvalidCertificate, verify_certificate
 from chain.formats import check_format
 from chain.genesis import Genesis, domain_of, validators_hash
@@ -121,7 +121,7 @@ def proven_head(folder: Path, config: NodeConfig) -> Header:
                 raise LedgerError(f"its head is not its block {ledger.head.number}")
             return ledger.head
     except (LedgerError, PeerError, OverrideError, ValueError, TypeError, msgpack.UnpackException) as error:
-        raise CommandError(f"the backup's chain is not valid: {error}") from None
+        raise CommandError(f"the backup's chain is not valid: {describe(error)}") from None
 
 
 def check_network(found: bytes | None, genesis: Genesis, config: NodeConfig) -> None:

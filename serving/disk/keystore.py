@@ -37,7 +37,7 @@ def parse_keystore(content: bytes) -> dict[str, Any]:
         raise KeystoreError(f"the file is not a JSON object of at most {KEYSTORE_BYTES_MAX} bytes")
     document = {str(name).lower(): value for name, value in document.items()}  # old programs write "Crypto"
     if document.get("version") != 3:
-        raise KeystoreError(f"the file has version {document.get('version')!r}, expected version 3")
+        raise KeystoreError(f"the file has version {document.get('version')!r:.60}, expected version 3")
     try:
         crypto = document["crypto"]
         kdf = crypto["kdf"]

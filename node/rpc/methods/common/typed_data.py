@@ -42,11 +42,11 @@ def _types(document: object) -> dict[str, Members]:
     types = {}
     for name, members in document.items():
         if not isinstance(members, list):
-            raise BadValue(f"field 'types.{name}': expected an array of members")
+            raise BadValue(f"field 'types.{name:.80}': expected an array of members")
         for member in members:
             if not isinstance(member, dict) or not all(isinstance(member.get(key), str) for key in ("name", "type")):
                 raise BadValue(
-                    f"field 'types.{name}': expected members with 'name' and 'type', not {short_repr(member)}"
+                    f"field 'types.{name:.80}': expected members with 'name' and 'type', not {short_repr(member)}"
                 )
         types[name] = [(member["name"], member["type"]) for member in members]
     return types
@@ -62,20 +62,20 @@ class _Encoder:
     def hash_struct(self, name: object, value: object, path: str, depth: int) -> bytes:
         """keccak256(type hash ‖ encoded members)."""
         if not isinstance(name, str) or name not in self._types:
-            raise BadValue(f"field '{path}': type {short_repr(name)} is not among 'types'")
+            raise BadValue(f"field '{path:.200}': type {short_repr(name)} is not among 'types'")
         if not isinstance(value, dict):
-            raise BadValue(f"field '{path}': expected an object of type {name}, not {short_repr(value)}")
+            raise BadValue(f"field '{path:.200}': expected an object of type {name:.80}, not {short_repr(value)}")
         parts = [self._type_hash(name)]
         for member, kind in self._types[name]:
             if member not in value:
-                raise BadValue(f"field '{path}.{member}': missing, expected {kind}")
+                raise BadValue(f"field '{path:.200}.{member:.80}': missing, expected {kind:.80}")
             parts.append(self._encode(kind, value[member], f"{path}.{member}", depth + 1))
         return keccak256(b"".join(parts))
 
     def _encode(self, kind: str, value: object, path: str, depth: int) -> bytes:
         """Encode a value in 32 bytes."""
         if depth > _DEPTH_MAX:
-            raise BadValue(f"field '{path}': nested more than {_DEPTH_MAX} deep")
+            raise BadValue(f"field '{path:.200}': nested more than {_DEPTH_MAX} deep")
         if array := _ARRAY.fullmatch(kind):
             return self._encode_array(array[1], array[2], value, path, depth)
         if kind in self._types:
@@ -83,14 +83,14 @@ class _Encoder:
         try:
             return _encode_atom(kind, value)
         except ValueError as error:
-            raise BadValue(f"field '{path}': {error}") from None
+            raise BadValue(f"field '{path:.200}': {error}") from None
 
     def _encode_array(self, kind: str, count: str, value: object, path: str, depth: int) -> bytes:
         if not isinstance(value, list):
-            raise BadValue(f"field '{path}': expected an array of {kind}, not {short_repr(value)}")
+            raise BadValue(f"field '{path:.200}': expected an array of {kind:.80}, not {short_repr(value)}")
         if count and len(value) != int(count):
-            expected = f"Expected {count} items for array type {kind}[{count}], got {len(value)} items."
-            raise BadValue(f"field '{path}': {expected}")
+            expected = f"Expected {count:.80} items for array type {kind:.80}[{count:.80}], got {len(value)} items."
+            raise BadValue(f"field '{path:.200}': {expected}")
         parts = [self._encode(kind, item, f"{path}[{index}]", depth + 1) for index, item in enumerate(value)]
         return keccak256(b"".join(parts))
 

@@ -133,3 +133,27 @@ async def test_dev_accounts_need_both_loopback_and_opt_in(node: LoneNode, host: 
     with pytest.raises(Exception, match="unknown account"):
         methods["eth_sign"].handler(DEV_KEYS[0].address, b"")
     await server.stop()
+
+
+LONG = "x" * 200_000
+
+
+@pytest.mark.parametrize(
+    ("members", "message", "reason"),
+    [
+        (1, {}, "expected an array of members"),
+        ([1], {}, "expected members with 'name' and 'type'"),
+        ([], 1, "expected an object of type"),
+        ([{"name": LONG, "type": LONG}], {}, "missing, expected"),
+        ([{"name": LONG, "type": "bool"}], {LONG: 1}, "expected true or false"),
+        ([{"name": LONG, "type": f"{LONG}[]"}], {LONG: 1}, "expected an array of"),
+        ([{"name": LONG, "type": f"{LONG}[{'9' * 4000}]"}], {LONG: []}, "got 0 items"),
+        ([{"name": LONG, "type": "bool" + "[]" * 40}], {LONG: json.loads("[" * 40 + "]" * 40)}, "nested more than"),
+    ],
+    ids=range(8),
+)
+def test_a_refusal_of_typed_data_shortens_long_names(members: object, message: object, reason: str) -> None:
+    document = {"types": {"EIP712Domain": [], LONG: members}, "primaryType": LONG, "domain": {}, "message": message}
+    with pytest.raises(BadValue, match=reason) as refusal:
+        parse_typed_data(document)
+    assert len(str(refusal.value)) < 600
