@@ -528,3 +528,9 @@ class TestMonitor:
         assert watch.look("--genesis-hash", "11" * 32) == 1
         watch.state.write_text("{")
         assert watch.look() == 1
+
+
+def test_the_monitor_quotes_a_proxys_page_as_text(watch: Watch, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    site.responses["/log/1/head"] = b"<html>Log in</html>"
+    assert watch.look() == 2
+    assert "not JSON: '<html>Log in</html>'" in "".join(capsys.readouterr())
