@@ -66,7 +66,7 @@ def split_list(data: bytes, count: int | None = None) -> list[bytes]:
     if data[:1] < b"\xc0":
         raise RlpError("expected a list")
     at, end = _payload(data, 0, len(data), data[0] - 0xC0)
-    items = []
+    items: list[bytes] = []
     while at < end and len(items) != count:
         first = data[at]
         after = at + 1 if first < 0x80 else _payload(data, at, end, first - (0xC0 if first >= 0xC0 else 0x80))[1]
