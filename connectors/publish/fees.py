@@ -25,6 +25,11 @@ class Market:
     tip: int = 0
     price: int = 0
 
+    @property
+    def total(self) -> int:
+        """What a unit of gas costs now, tip included."""
+        return self.price if self.base_fee is None else self.base_fee + self.tip
+
 
 def choose_offer(market: Market, cap: int, before: Offer | None = None) -> Offer | None:
     """Choose the fees. Returns None if they would exceed `cap`.
@@ -36,8 +41,7 @@ def choose_offer(market: Market, cap: int, before: Offer | None = None) -> Offer
         wanted = Offer(market.price, None)
     else:
         # Each full block raises the base fee by an eighth, so twice the base fee is enough for six full blocks.
-        dearest = market.base_fee + market.tip
-        wanted = Offer(max(min(market.base_fee + dearest, cap), dearest), market.tip)
+        wanted = Offer(max(min(market.base_fee + market.total, cap), market.total), market.tip)
     if before is not None:
         least = before.raised()
         tip = None if wanted.tip is None else max(wanted.tip, least.tip or 0)

@@ -7,7 +7,7 @@ from connectors.publish.config import PublishConfig
 from connectors.publish.endpoints import Endpoints, NoMajority, host_of
 from connectors.publish.evidence import BadEvidence
 from connectors.publish.fees import GWEI
-from connectors.publish.publisher import read_publication
+from connectors.publish.publisher import read_market, read_publication
 from connectors.publish.state import FinalTransaction
 from light.checking.publication import BlockName
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_int
@@ -71,7 +71,7 @@ async def _check_account(config: PublishConfig, endpoints: Endpoints, account: s
     calldata = BlockName(1, bytes(32), 1, b"\xff" * 32).encoded()
     call = {"from": account, "to": account, "data": "0x" + calldata.hex()}
     balance = await endpoints.number("eth_getBalance", account, "latest")
-    price = await endpoints.number("eth_gasPrice")
+    price = (await read_market(config, endpoints)).total
     cost = price * await endpoints.number("eth_estimateGas", call)
     a_year = cost * YEAR_S / config.interval_s / 10**18
     description = f"{account} has {balance / 10**18:.6f} coins; at {price / GWEI:.3g} gwei a publication costs"

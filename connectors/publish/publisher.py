@@ -12,6 +12,7 @@ import logging
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from enum import Enum, auto
 from functools import partial
 from typing import Any, NamedTuple, cast
@@ -23,7 +24,7 @@ from connectors.publish.endpoints import Endpoints, NoMajority, host_of
 from connectors.publish.evidence import BadEvidence, encode_transaction, kind_of, make_publication
 from connectors.publish.fees import GWEI, Market, Offer, choose_offer
 from connectors.publish.state import FinalTransaction, SignedPublication, load_state
-from light.checking.publication import BlockName, Publication, publication_document
+from light.checking.publication import LATE_S_MAX, BlockName, Publication, publication_document
 from light.following.pool import NoValidator
 from light.following.publication_files import LOST
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int
@@ -98,7 +99,9 @@ class Publisher:
             last = self.state.last
             paid_s = self.state.paid_s
             if paid_s is not None and now_s - paid_s < self._config.interval_s:
-                return "waiting for the next interval" if last is None else f"block {last.height} is published"
+                if last is None or not last.fingerprint:
+                    return "waiting for the next interval"
+                return f"block {last.height} is published"
             found = await self._fetch_head()
             if last is not None and last.hash not in self.state.lost and found.fingerprint == last.fingerprint:
                 return f"no new records or other changes since block {last.height}, which is published"
@@ -116,11 +119,17 @@ class Publisher:
     async def _send(self, now_s: float, nonce: int, found: Candidate) -> str:
         """Sign a transaction that replaces any earlier one with this nonce, and send it to every endpoint."""
         sent = self.state.sent
-        market = await self._market()
+        public_time_s = await self._endpoints.number("eth_getBlockByNumber", "latest", False, field="timestamp")
+        if public_time_s - found.timestamp > LATE_S_MAX:  # the reverse is no obstacle: a test chain may just be idle
+            return (
+                f"waiting for a newer block: block {found.named.height} is over 48 hours older than the newest public "
+                "block, so its publication would never verify. Check that the validators make blocks, and their clocks"
+            )
+        market = await read_market(self._config, self._endpoints)
         before = Offer(sent[-1].most, sent[-1].tip) if sent else None
         offer = choose_offer(market, int(self._config.fee_max_gwei * GWEI), before)
         if offer is None:
-            return f"waiting for a lower price: gas costs more than fee_max_gwei = {self._config.fee_max_gwei:g}"
+            return self._why_no_offer(market)
         calldata = found.named.encoded()
         estimate = await self._estimate_gas(calldata)
         gas = min(estimate * 5 // 4, GAS_MAX)
@@ -145,6 +154,18 @@ class Publisher:
         what = f"block {signed.height} in transaction {signed.hash}, offering up to {offer.max_fee / GWEI:.3g} gwei"
         return f"sent {what}" if reception is _Reception.ACCEPTED else f"signed {what}, but it was refused: {reason}"
 
+    def _why_no_offer(self, market: Market) -> str:
+        """Say whether the price of gas has passed the cap, or only our own offers have."""
+        cap = f"fee_max_gwei = {self._config.fee_max_gwei:g}"
+        tip = f"tip_min_gwei = {self._config.tip_min_gwei:g}"
+        if market.total > self._config.fee_max_gwei * GWEI:
+            included = f", if the tip is at least {tip}" if self._config.tip_min_gwei else ""
+            return f"waiting for a lower price: gas costs more than {cap}{included}"
+        return (
+            f"the offers have reached {cap}, although gas costs less. The nodes may demand a higher tip than they "
+            f"suggest: raise {tip} to that tip, and raise fee_max_gwei by at least an eighth, to replace the last offer"
+        )
+
     async def _broadcast(self, now_s: float) -> tuple[_Reception, str]:
         """Send the newest pending transaction to every endpoint. Returns how it fared, and why if it was refused."""
         ask = self._endpoints
@@ -166,14 +187,6 @@ class Publisher:
         return _Reception.UNCLEAR, "; ".join(
             f"{host_of(url)}: {one}" for url, one in zip(ask.urls, responses, strict=True)
         )
-
-    async def _market(self) -> Market:
-        head = await self._endpoints.ask_all("eth_getBlockByNumber", "latest", False)
-        if sum(isinstance(one, dict) and "baseFeePerGas" not in one for one in head) >= self._endpoints.majority:
-            return Market(None, price=await self._endpoints.number("eth_gasPrice"))
-        base_fee = await self._endpoints.number("eth_getBlockByNumber", "latest", False, field="baseFeePerGas")
-        tip = await self._endpoints.number("eth_maxPriorityFeePerGas")
-        return Market(base_fee, max(tip, int(self._config.tip_min_gwei * GWEI)))
 
     async def _estimate_gas(self, calldata: bytes) -> int:
         """Ask the endpoints, because the gas needed varies by chain and fork."""
@@ -221,7 +234,7 @@ class Publisher:
         if now_s - since_s < self._config.raise_after_s:
             return False
         if reception is _Reception.UNCLEAR:
-            market = await self._market()
+            market = await read_market(self._config, self._endpoints)
             return newest.most < (market.price if market.base_fee is None else market.base_fee)
         # Endpoints that show no new blocks may be stuck. They get one replacement, not one after the other.
         return len(state.sent) == 1 or await self._endpoints.number("eth_blockNumber") > newest.public_head
@@ -288,11 +301,22 @@ class Publisher:
         gas_used = signed.gas  # no proof covers this figure, so it is not worth waiting for a receipt
         with suppress(NoMajority):
             gas_used = await self._endpoints.number("eth_getTransactionReceipt", signed.hash, field="gasUsed")
-        state.unproven.append(FinalTransaction(signed.hash, signed.height, block.hash, gas_used))
         state.sent = []
-        state.last = signed
         state.nonce = state.nonce + 1
         state.paid_s = min(max(block.timestamp, signed.at_s), now_s)  # bounded, since the two clocks may differ
+        late_s = block.timestamp - state.timestamps.get(signed.hash, block.timestamp)
+        if abs(late_s) > LATE_S_MAX:
+            state.last = replace(signed, fingerprint="")  # the hash is public, so a loss of its block still matters
+            state.save(self._config.state)
+            log.warning(
+                "⚠ the publication of block %d would never verify, so it gets no file: public block %d is dated "
+                "%d hours %s it, and the limit is 48 hours",
+                *(signed.height, block.number, abs(late_s) // 3600, "after" if late_s > 0 else "before"),
+            )
+            when = "late" if late_s > 0 else "early"
+            return f"the hash of block {signed.height} came over 48 hours {when}: a newer block will be published"
+        state.unproven.append(FinalTransaction(signed.hash, signed.height, block.hash, gas_used))
+        state.last = signed
         state.save(self._config.state)
         await self._write_evidence()
         return f"✓ published block {signed.height} in block {block.number} of {self._config.network}"
@@ -333,6 +357,16 @@ class Publisher:
             except BadEvidence as error:
                 last_error = error
         raise last_error
+
+
+async def read_market(config: PublishConfig, endpoints: Endpoints) -> Market:
+    """The public chain's fees, with a tip of at least `tip_min_gwei`. Raises NoMajority."""
+    tip_min = int(config.tip_min_gwei * GWEI)
+    head = await endpoints.ask_all("eth_getBlockByNumber", "latest", False)
+    if sum(isinstance(one, dict) and "baseFeePerGas" not in one for one in head) >= endpoints.majority:
+        return Market(None, price=max(await endpoints.number("eth_gasPrice"), tip_min))  # the whole price is a tip
+    base_fee = await endpoints.number("eth_getBlockByNumber", "latest", False, field="baseFeePerGas")
+    return Market(base_fee, max(await endpoints.number("eth_maxPriorityFeePerGas"), tip_min))
 
 
 async def read_publication(endpoints: Endpoints, url: str, chain_id: int, settled: FinalTransaction) -> Publication:

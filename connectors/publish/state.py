@@ -17,8 +17,8 @@ class SignedPublication:
     """A signed transaction that publishes the block at `height`. It may not have been sent yet.
 
     `raw` and `hash` are 0x-hex. `most` and `tip` are the offered fees in wei. `at_s` is the Unix time of signing.
-    `fingerprint` is that of the block's state, used to detect changes. `gas` is the estimated gas. `public_head` is
-    the number of the public chain's newest block at signing.
+    `fingerprint` is that of the block's state, used to detect changes; it is empty if readers refuse the publication
+    for its date. `gas` is the estimated gas. `public_head` is the number of the public chain's newest block at signing.
     """
 
     raw: str

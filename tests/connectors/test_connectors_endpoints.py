@@ -1,4 +1,4 @@
-"""Tests that the publisher takes no missing response for a no: endpoints lag, lose receipts or limit requests."""
+"""Tests the publisher with endpoints that lag, lose receipts, limit requests, demand tips, or mine days later."""
 
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -8,6 +8,9 @@ import pytest
 from aiohttp import web
 
 from connectors.publish import publisher
+from connectors.publish.fees import GWEI
+from connectors.publish.preflight import check_endpoints
+from light.checking.publication import LATE_S_MAX
 from tests.support.node.lone_node import LoneNode
 from tests.support.readers.publishing import KEY, PublisherHarness
 
@@ -133,3 +136,86 @@ async def test_a_nonce_that_went_to_another_transaction_counts_as_a_payment(endp
     assert "somebody else" in await harness.step(10)
     assert await harness.step(HOUR_S) == "waiting for the next interval"
     assert (await harness.step(HOUR_S + 10)).startswith("sent")
+
+
+@pytest.mark.parametrize("late_s", [LATE_S_MAX, LATE_S_MAX + 1, -LATE_S_MAX, -LATE_S_MAX - 1])
+async def test_only_a_publication_that_readers_accept_gets_a_file(
+    endpoint: Endpoint, begin: Begin, late_s: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    harness = begin(endpoint.url, interval_s=HOUR_S)
+    mined_s = endpoint.node.chain.head.timestamp + 10
+    harness.timestamp = mined_s - late_s
+    assert (await harness.step(0)).startswith("sent")
+    endpoint.node.mine(mined_s)
+    harness.open()
+    said = await harness.step(1)
+    if abs(late_s) <= LATE_S_MAX:
+        assert said.startswith("✓")
+        assert list(harness.published()[0].steps(harness.timestamp))
+        return
+    assert f"over 48 hours {'late' if late_s > 0 else 'early'}" in said
+    assert "would never verify" in caplog.text
+    harness.open()
+    assert await harness.step(2) == "waiting for the next interval"
+    assert [one.height for one in harness.publisher.state.standing()] == [1000], "a fork below it is still noticed"
+    harness.timestamp = mined_s  # a newer block with the same state, as on an idle network
+    assert (await harness.step(HOUR_S + 1)).startswith("sent")
+    endpoint.node.mine()
+    assert (await harness.step(HOUR_S + 2)).startswith("✓")
+    assert [one.block_number for one in harness.published()] == [2]
+
+
+async def test_nothing_is_signed_for_a_halted_network(endpoint: Endpoint, begin: Begin) -> None:
+    harness = begin(endpoint.url)
+    harness.timestamp = endpoint.node.chain.head.timestamp
+    assert (await harness.step(harness.timestamp + 9 * LATE_S_MAX)).startswith("sent"), "the host's clock is not asked"
+    endpoint.node.include(timestamp=harness.timestamp + LATE_S_MAX + 1)
+    assert "over 48 hours older" in await harness.step(harness.timestamp + 10 * LATE_S_MAX), "nor is it replaced"
+    endpoint.node.mine()
+    await harness.step(0)
+    for now_s in (10, 20):
+        assert "over 48 hours older" in await harness.step(now_s)
+        endpoint.node.mine()
+    assert (endpoint.payments, harness.published()) == (1, [])
+
+
+async def test_an_idle_test_chain_is_usable(endpoint: Endpoint, begin: Begin) -> None:
+    harness = begin(endpoint.url)
+    harness.timestamp = endpoint.node.chain.head.timestamp + 9 * LATE_S_MAX
+    assert (await harness.step(0)).startswith("sent")
+    endpoint.node.mine(harness.timestamp)
+    assert (await harness.step(1)).startswith("✓")
+
+
+async def test_offers_that_have_climbed_to_the_cap_are_not_blamed_on_gas(endpoint: Endpoint, begin: Begin) -> None:
+    endpoint.responses = {
+        "eth_maxPriorityFeePerGas": {"result": hex(GWEI)},
+        "eth_sendRawTransaction": {"error": {"code": -32000, "message": "transaction gas price below minimum"}},
+    }
+    harness = begin(endpoint.url, fee_max_gwei=1.2)
+    said = [await harness.step(now_s) for now_s in range(3)]
+    assert said[-1].startswith("the offers have reached fee_max_gwei = 1.2, although gas costs less")
+    assert "tip_min_gwei = 0" in said[-1]
+    harness.config = harness.config.model_copy(update={"tip_min_gwei": 1.3})
+    harness.open()
+    assert (await harness.step(3)).endswith("more than fee_max_gwei = 1.2, if the tip is at least tip_min_gwei = 1.3")
+    harness.config = harness.config.model_copy(update={"fee_max_gwei": 1.2 * 9 / 8})
+    harness.open()
+    assert (await harness.step(4)).startswith("signed block 1000")
+
+
+@pytest.mark.parametrize(
+    ("fees", "tip_min_gwei", "gwei"),
+    [({"baseFeePerGas": hex(GWEI)}, 0, 3), ({"baseFeePerGas": hex(GWEI)}, 25, 26), ({}, 0, 7), ({}, 25, 25)],
+)
+async def test_the_forecast_has_the_tip_that_would_be_offered(
+    endpoint: Endpoint, begin: Begin, fees: dict[str, str], tip_min_gwei: int, gwei: int
+) -> None:
+    endpoint.responses = {
+        "eth_getBlockByNumber": {"result": {"number": "0x0", "transactions": [], **fees}},
+        "eth_maxPriorityFeePerGas": {"result": hex(2 * GWEI)},
+        "eth_gasPrice": {"result": hex(7 * GWEI)},
+    }
+    config = begin(endpoint.url, tip_min_gwei=tip_min_gwei).config
+    findings = [one async for one in check_endpoints(config, "0x" + KEY.address.hex())]
+    assert f"at {gwei} gwei" in findings[-1].description

@@ -102,6 +102,7 @@ async def test_mismatched_receipt_or_publication_is_refused(
         await call.vote("ada", transaction_id="tx-1")
         await harness.step(0)
         public[0].mine(network.node.chain.head.timestamp + 3 * 86_400)  # 72 hours late; the limit is 48 hours
+        harness.publisher.state.timestamps.clear()  # so that it writes the file, as releases up to 2.4 did
         await harness.step(1)
         (file,) = harness.config.folder.glob("*.json")
         assert (await call.post("/api/publications", json.loads(file.read_bytes()))).status_code == 201
@@ -111,6 +112,16 @@ async def test_mismatched_receipt_or_publication_is_refused(
         after = await call.get(path, **asked | {"transaction_id": "tx-2"})
         outsider = publication_document(replace(parse_publication(file.read_bytes()), index=1))
         assert (await call.post("/api/publications", outsider)).status_code == 422
+        network.node.mine(public[0].chain.head.timestamp)
+        await call.vote("cy")
+        assert (await harness.step(10)).startswith("sent")
+        public[0].mine()
+        await harness.step(11)
+        later = harness.published(domain)[-1].named
+        way_out = await call.get(path, **asked, checkpoint="0x" + later.block_hash.hex())
+    (tmp_path / "receipt.json").write_bytes(way_out.content)
+    arguments = ["verify", str(tmp_path / "receipt.json"), "--genesis-hash", domain.genesis_hash.hex(), "--checkpoint"]
+    assert await asyncio.to_thread(main, [*arguments, str(file.with_stem(f"{later.height:012}"))]) == 0
     for response, reason in ((late, "it is dated 7"), (after, "ask for a receipt made at that block")):
         receipt = tmp_path / "receipt.json"
         receipt.write_bytes(response.content)

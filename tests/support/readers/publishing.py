@@ -1,6 +1,7 @@
 """A publisher for tests. The test controls its clock and the blocks that it sees."""
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +19,10 @@ DOMAIN = Domain(7770, keccak256(b"genesis"))
 
 
 class PublisherHarness:
-    """A publisher that keeps its files in `folder`. `height` is the height of the fake network's last block."""
+    """A publisher that keeps its files in `folder`. `height` is the height of the fake network's last block.
+
+    That block is dated `timestamp`, or else like the newest block of the public chain.
+    """
 
     def __init__(self, folder: Path, urls: Sequence[str], key: SigningKey = KEY, **settings: Any) -> None:
         defaults = {"chain_id": 137, "interval_s": 1.0, "raise_after_s": 100.0, "fee_max_gwei": 500.0}
@@ -26,6 +30,7 @@ class PublisherHarness:
         files = {"state": folder / "publisher.json", "folder": folder / "publications"}
         self.config = PublishConfig(endpoints=tuple(urls), **defaults | files | settings)
         self.height = 1000
+        self.timestamp: int | None = None
         self._key = key
         self._opened: list[Endpoints] = []
         self.open()
@@ -43,7 +48,8 @@ class PublisherHarness:
     async def look(self) -> Candidate:
         """Return the fake network's last block, whose height is `self.height`."""
         named = BlockName(*DOMAIN_FIELDS, self.height, keccak256(b"%d" % self.height))
-        return Candidate(named, f"logs {self.height}", timestamp=self.height)
+        newest = partial(self._opened[-1].number, "eth_getBlockByNumber", "latest", False, field="timestamp")
+        return Candidate(named, f"logs {self.height}", self.timestamp or await newest())
 
     async def step(self, now_s: float) -> str:
         """Let the publisher take one step at the time `now_s`."""
