@@ -38,7 +38,7 @@ class Secretary(Organiser):
 
 
 def rows(name: str) -> list[dict[str, str]]:
-    return list(csv.DictReader(Path(name).read_text().splitlines()))
+    return list(csv.DictReader(Path(name).read_text("utf-8-sig").splitlines()))
 
 
 @pytest.fixture

@@ -143,7 +143,7 @@ def test_club_meets_by_the_command_line(
 
     def slips(name: str, *options: str) -> list[str]:
         run("codes", id_, "--table", table, "--out", str(tmp_path / name), *options)
-        return [row["code"] for row in csv.DictReader((tmp_path / name).read_text().splitlines())]
+        return [row["code"] for row in csv.DictReader((tmp_path / name).read_text("utf-8-sig").splitlines())]
 
     (tmp_path / "club.json").write_text(json.dumps(CLUB | {"election_id": club.id, "kinds": kind}))
     (tmp_path / "members.csv").write_text("".join(f"Member {number}\n" for number in range(1, 41)))

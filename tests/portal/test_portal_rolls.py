@@ -26,7 +26,28 @@ READ = {
     "Votes,Email Address\n3,a@b.c": [("a@b.c", 3, {})],
     "Ann;5\nBo;5": [("Ann", 5, {}), ("Bo", 5, {})],
     "Ann;1\nBo;2\nTotal Oil Ltd;4": [("Ann", 1, {}), ("Bo", 2, {}), ("Total Oil Ltd", 4, {})],
+    "First Name,Last Name,Email\nAnn,Lee,a@b.c\n,Bo": [
+        ("Ann Lee", 1, {"first name": "Ann", "last name": "Lee", "email": "a@b.c"}),
+        ("Bo", 1, {"first name": "", "last name": "Bo", "email": ""}),
+    ],
+    "sep=;\nNachname;Vorname\nLee;Ann": [("Ann Lee", 1, {"nachname": "Lee", "vorname": "Ann"})],
+    # Release 2.4 accepted the next three, so they keep their names.
+    "Name,First Name,Last Name\nA. L.,Ann,Lee": [("A. L.", 1, {"first name": "Ann", "last name": "Lee"})],
+    "Vorname;Name\nAnn;Lee": [("Lee", 1, {"vorname": "Ann"})],
+    "First, Last\nLee, Ann": [("First, Last", 1, {}), ("Lee, Ann", 1, {})],
 }
+for first, last in (
+    ("first_name", "LAST_NAME"),
+    ("FirstName", "LastName"),
+    ("Given name", "Surname"),
+    ("Given Names", "Family-Name"),
+    ("Forename", "Last"),
+    ("Prénom", "Nom"),
+    ("Nombre", "Apellidos"),
+):
+    for between in ",;\t":
+        text = f"{last},{first}\nLee,Ann".replace(",", between)
+        READ[text] = [("Ann Lee", 1, {last.lower(): "Lee", first.lower(): "Ann"})]
 # These are read, with one warning: its line, and some of its words.
 WARNED = {
     "Name;Votes\nAnn;300\nBo;5\nHolding;305": (4, "as many votes as all others"),
@@ -73,6 +94,13 @@ REFUSED = {
     "name,votes\n,2": 2,
     "Voter Name, Voting Power\nAnn, 3": 1,
     "Mitglieder\nAnn": 1,
+    "First Name,Email\nAnn,a@b.c": 1,
+    "First Name,Given Name,Surname\nAnn,Anna,Lee": 1,
+    "First Name,Last Name,Shares\nAnn,Lee,900": 1,
+    "First Name,Last Name,Email\n,,a@b.c": 2,
+    "First Name,Last Name\nAnn,Lee\nann,LEE": 3,
+    "First Name,Last Name\nAnn,Lee\nFirst Name,Last Name": 3,
+    "Name;Vorname\nLee;Ann\nLee;Bo": 3,
     "Name;Email\nAnn;a@b.c\nName;Email\nBo;b@b.c": 3,
     'name,votes\n"Ann,2\nBo,1': 2,
 }
@@ -123,6 +151,11 @@ def test_a_fault_of_many_lines_is_counted() -> None:
     assert "2 of 4 lines are refused" in by_command("Ann\nBo\n" * 2)
 
 
+def test_only_a_column_name_that_repeats_gets_the_advice_to_join_columns() -> None:
+    assert "join them" in by_command("Name;Vorname\nLee;Ann\nLee;Bo")
+    assert "join them" not in by_command("First Name,Last Name\nAnn,Lee\nAnn,Lee")
+
+
 def test_a_column_of_shares_is_refused_with_both_ways_out() -> None:
     refusal = by_command("Name;Shares\nAnn;900\nBo;50\nCy;50")
     assert all(words in refusal for words in ("'Shares'", "head it 'votes'", "add a column 'votes'"))
@@ -131,7 +164,16 @@ def test_a_column_of_shares_is_refused_with_both_ways_out() -> None:
 @pytest.mark.slow
 def test_page_and_command_agree_on_random_lists() -> None:
     draw = random.Random(45)
-    heads = ["", "", "Name\n", "name,Votes\n", "code;name;weight\n", "\nname\t\temail\r\n"]
+    heads = [
+        "",
+        "",
+        "Name\n",
+        "name,Votes\n",
+        "code;name;weight\n",
+        "\nname\t\temail\r\n",
+        "Last,First",
+        "Surname;Forename\n",
+    ]
     parts = ["Ann", "ann", "Ö", "李", "3", "500", "0", ", ", "\r\n", '"a,;"', "'=", *',;\t\n\n\r ".@\xa0']
     texts = [draw.choice(heads) + "".join(draw.choices(parts, k=draw.randrange(9))) for _ in range(3000)]
     names = ["Ann", "Bo", "Cy", "Di", "Ed", "Sum Li", "*", *TOTALS]
@@ -151,4 +193,16 @@ def test_further_columns_survive_in_the_table(tmp_path: Path) -> None:
     )
     write_table(path, table)
     path.write_text(run({"job": "table", "text": path.read_text()})[0]["made"])
+    assert read_table(path) == table
+
+
+@pytest.mark.parametrize(("name", "start"), [("Miller", b"number,"), ("Müller", b"\xef\xbb\xbfnumber,")])
+def test_a_file_has_a_byte_order_mark_unless_it_is_ascii(tmp_path: Path, name: str, start: bytes) -> None:
+    path = tmp_path / "table.csv"
+    table = {"a" * 64: Slip(7, name, 1, "a" * 64)}
+    write_table(path, table)
+    assert path.read_bytes().startswith(start)
+    assert read_table(path) == table
+    by_the_page = run({"job": "table", "text": path.read_text()})[0]["made"]
+    path.write_text(by_the_page)  # without the mark, as release 2.4 wrote it
     assert read_table(path) == table

@@ -13,10 +13,15 @@ const HEADING = new RegExp(
   '^(((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail( address)?' +
     '|members?|voters?|shares|nom|nombre|mitglied(er)?)$',
 )
+const NAME_PARTS = [
+  /^((first|given|fore)[-_ ]?names?|first|vorname|prénom|prenom|nombre)$/,
+  /^((last|family|sur)[-_ ]?names?|last|(nach|familien)name|nom( de famille)?|apellidos?)$/,
+]
 const COLUMNS = new Map(OUR_COLUMNS.map((name) => [name, `voter_${name}`]))
   .set('votes', 'weight')
   .set('e-mail', 'email')
 const CHECK_THE_WHOLE = 'first check the columns and their format, and that no part of the list is there twice'
+const JOIN_COLUMNS = ". If a name is spread over two columns, join them, or head them 'first name' and 'last name'"
 const NAME_COLUMNS = 'Name the columns in a first line, like: name, votes, email'
 // As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
 const NUMBER = /^[-$€£]? ?(\d{1,3}([ .,'’]\d{3})+|\d+)([.,/]\d+)? ?[%‰$€£]?$/
@@ -36,6 +41,21 @@ const errorAt = (line, words) => new Error(atLine(line, words))
 /** A text that is equal for names that differ only in case, spaces or encoding. @param {string} name */
 export const nameKey = (name) => name.normalize('NFKC').toLowerCase().trim().replace(/\s+/g, ' ')
 
+/** The column `name`, or else the columns of the first and the last name. Empty if these are missing or unclear.
+ * @param {string[]} columns */
+function nameColumnsOf(columns) {
+  if (columns.includes('name')) return ['name']
+  const [first, last] = NAME_PARTS.map((part) => columns.filter((column) => part.test(nameKey(column))))
+  return first.length === 1 && last.length === 1 ? [...first, ...last] : []
+}
+
+/** Whether `head`, the first line of `text`, names columns. @param {string[]} head @param {string} text */
+function isHeading(head, text) {
+  if (head.some((cell) => HEADING.test(cell.toLowerCase()))) return true
+  // "First, Last" could be a voter like "Lee, Ann", so it stays one.
+  return nameColumnsOf(head).length > 0 && typedLines(text, 0).next().value?.cells[0] !== head.slice(0, 2).join(', ')
+}
+
 /** @param {number} line @param {string[]} head */
 function columnsOf(line, head) {
   const columns = head.map((cell) => COLUMNS.get(cell.toLowerCase()) ?? cell.toLowerCase()),
@@ -43,7 +63,8 @@ function columnsOf(line, head) {
   const labels = columns.filter((column) => column !== 'weight')
   const hasOnlyAddresses = /^e-?mail( address)?$/.test(labels.join())
   if (hasOnlyAddresses) columns[columns.indexOf(labels[0])] = 'name'
-  if (!columns.includes('name')) throw errorAt(line, `this heading has no column 'name'. ${NAME_COLUMNS}`)
+  if (!nameColumnsOf(columns).length)
+    throw errorAt(line, `this heading has no column 'name', nor one 'first name' and one 'last name'. ${NAME_COLUMNS}`)
   if (twice) throw errorAt(line, `two columns give the ${twice}. Rename one`)
   return columns
 }
@@ -69,22 +90,24 @@ function* typedLines(text, skipped) {
  * @param {string} text @returns {{ voters: Voter[], warnings: string[] }} */
 export function readVoters(text) {
   const [head] = csvLines(text),
-    hasHeading = head?.cells.some((cell) => HEADING.test(cell.toLowerCase())),
+    hasHeading = head && isHeading(head.cells, text),
     named = hasHeading ? columnsOf(head.line, head.cells) : [],
     isTable = named.length > 1,
     columns = isTable ? named : ['name', 'weight'],
     lines = isTable ? [...csvLines(text)].slice(1) : [...typedLines(text, hasHeading ? head.line : 0)],
     hasWeights = isTable ? columns.includes('weight') : lines.some(({ cells }) => cells[1]),
-    seen = new Map(hasHeading ? [['name', head.line]] : []) // a repeated heading is no voter
+    nameColumns = nameColumnsOf(columns),
+    seen = new Map(hasHeading ? [[nameKey(nameColumns.join(' ')), head.line]] : []) // a repeated heading is no voter
+  const hasNameColumn = head?.cells.some((cell) => cell.toLowerCase() === 'name')
+  const advice = `Give two people different names${hasNameColumn ? JOIN_COLUMNS : ''}`
   /** @type {Map<number, Voter>} */
   const byLine = new Map()
   const faults = []
   for (const { line, cells } of lines) {
     try {
-      const voter = voterOf(line, columns, cells, hasWeights && (isTable || cells.length > 1)),
+      const voter = voterOf(line, columns, nameColumns, cells, hasWeights && (isTable || cells.length > 1)),
         key = nameKey(voter.name)
-      if (seen.has(key))
-        throw errorAt(line, `'${voter.name}' is in line ${seen.get(key)} too. Give two people different names`)
+      if (seen.has(key)) throw errorAt(line, `'${voter.name}' is in line ${seen.get(key)} too. ${advice}`)
       seen.set(key, line)
       byLine.set(line, voter)
     } catch (error) {
@@ -99,14 +122,15 @@ export function readVoters(text) {
   return { voters, warnings: [...totals(byLine), ...sharedAddresses(byLine)] }
 }
 
-/** @param {number} line @param {string[]} columns @param {string[]} cells @param {boolean} needsWeight
- * @returns {Voter} */
-function voterOf(line, columns, cells, needsWeight) {
+/** @param {number} line @param {string[]} columns @param {string[]} nameColumns @param {string[]} cells
+ * @param {boolean} needsWeight @returns {Voter} */
+function voterOf(line, columns, nameColumns, cells, needsWeight) {
   const stray = cells.find((cell, at) => cell && !columns[at])
   if (stray) throw errorAt(line, `'${stray}' is in no column. Write weights without commas. ${NAME_COLUMNS}`)
-  const { name, weight, ...more } = Object.fromEntries(
-    columns.map((column, at) => [column, cells[at] ?? '']).filter(([column]) => column),
-  )
+  const row = Object.fromEntries(columns.map((column, at) => [column, cells[at] ?? '']).filter(([column]) => column))
+  const { name: _, weight, ...more } = row
+  const parts = nameColumns.map((column) => row[column])
+  const name = parts.filter(Boolean).join(' ')
   if (!name) throw errorAt(line, 'the name is missing')
   if (needsWeight && !weight)
     throw errorAt(line, `the weight of '${name}' is empty. Write 1 for one vote, or remove the line`)

@@ -72,7 +72,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--voters",
         type=Path,
         metavar="F",
-        help="add the voters of a CSV file with the columns name and perhaps weight (or votes). Others are kept",
+        help="add the voters of a CSV file with the columns name (or first name and last name) and perhaps weight "
+        "(or votes). Others are kept",
     )
     parser.add_argument("--out", type=Path, metavar="F", help="a new CSV file for the slips, with their codes")
     parser.add_argument(

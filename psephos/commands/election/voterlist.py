@@ -16,10 +16,15 @@ _HEADING = re.compile(
     "((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail( address)?"
     "|members?|voters?|shares|nom|nombre|mitglied(er)?"
 )
+_NAME_PARTS = (
+    re.compile("(first|given|fore)[-_ ]?names?|first|vorname|prénom|prenom|nombre"),
+    re.compile("(last|family|sur)[-_ ]?names?|last|(nach|familien)name|nom( de famille)?|apellidos?"),
+)
 _COLUMNS = {"votes": "weight", "e-mail": "email"} | {
     name: f"voter_{name}" for name in (*TABLE_COLUMNS, *SLIP_COLUMNS) if name not in ("name", "weight")
 }
 _CHECK_THE_WHOLE = "first check the columns and their format, and that no part of the list is there twice"
+_JOIN_COLUMNS = ". If a name is spread over two columns, join them, or head them 'first name' and 'last name'"
 _NAME_COLUMNS = "Name the columns in a first line, like: name, votes, email"
 # As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
 _NUMBER = re.compile("[-$€£]? ?([0-9]{1,3}([ .,'’][0-9]{3})+|[0-9]+)([.,/][0-9]+)? ?[%‰$€£]?")
@@ -52,7 +57,7 @@ def read_voters(path: Path) -> VoterList:
 def parse_voters(text: str) -> VoterList:
     """Read a list as docs/guides/voter-list.md describes it. Raises ValueError with the line."""
     first, head = next(csv_lines(text), (0, []))
-    has_heading = any(_HEADING.fullmatch(cell.lower()) for cell in head)
+    has_heading = _is_heading(head, text)
     columns = _columns(first, head) if has_heading else []
     is_table = len(columns) > 1
     if is_table:
@@ -63,16 +68,20 @@ def parse_voters(text: str) -> VoterList:
         lines = list(_typed_lines(text, first if has_heading else 0))
         has_weights = any(any(cells[1:2]) for _, cells in lines)
     voters: dict[int, Row] = {}  # by line
-    seen = {"name": first} if has_heading else {}  # a repeated heading is no voter
+    name_columns = _name_columns(columns)
+    seen = {name_key(" ".join(name_columns)): first} if has_heading else {}  # a repeated heading is no voter
+    advice = "Give two people different names" + _JOIN_COLUMNS * ("name" in map(str.lower, head))
     faults = []
     for line, cells in lines:
         try:
-            voter = _voter(line, columns, cells, needs_weight=has_weights and (is_table or len(cells) > 1))
+            voter = _voter(
+                line, columns, name_columns, cells, needs_weight=has_weights and (is_table or len(cells) > 1)
+            )
         except ValueError as error:
             faults.append(str(error))
             continue
         if (other := seen.setdefault(name_key(voter["name"]), line)) != line:
-            faults.append(f"line {line}: '{voter['name']}' is in line {other} too. Give two people different names")
+            faults.append(f"line {line}: '{voter['name']}' is in line {other} too. {advice}")
         voters[line] = voter
     if faults:
         whole = f". In all, {len(faults)} of {len(lines)} lines are refused: {_CHECK_THE_WHOLE}"
@@ -82,11 +91,29 @@ def parse_voters(text: str) -> VoterList:
     return VoterList(list(voters.values()), [*_totals(voters), *_shared_addresses(voters)])
 
 
-def _voter(line: int, columns: Sequence[str], cells: Sequence[str], *, needs_weight: bool) -> Row:
+def _is_heading(head: Sequence[str], text: str) -> bool:
+    """Whether `head`, the first line of `text`, names columns."""
+    if any(_HEADING.fullmatch(cell.lower()) for cell in head):
+        return True
+    # "First, Last" could be a voter like "Lee, Ann", so it stays one.
+    return bool(_name_columns(head)) and next(_typed_lines(text, 0))[1][0] != ", ".join(head[:2])
+
+
+def _name_columns(columns: Sequence[str]) -> list[str]:
+    """The column `name`, or else the columns of the first and the last name. Empty if these are missing or unclear."""
+    if "name" in columns:
+        return ["name"]
+    first, last = ([column for column in columns if part.fullmatch(name_key(column))] for part in _NAME_PARTS)
+    return first + last if len(first) == len(last) == 1 else []
+
+
+def _voter(
+    line: int, columns: Sequence[str], name_columns: Sequence[str], cells: Sequence[str], *, needs_weight: bool
+) -> Row:
     if stray := next((cell for at, cell in enumerate(cells) if cell and not any(columns[at : at + 1])), None):
         raise ValueError(f"line {line}: '{stray}' is in no column. Write weights without commas. {_NAME_COLUMNS}")
     row = {column: cells[at] if at < len(cells) else "" for at, column in enumerate(columns) if column}
-    name = row["name"]
+    name = " ".join(row[column] for column in name_columns if row[column])
     weight = row.get("weight") or "1"
     if not name:
         raise ValueError(f"line {line}: the name is missing")
@@ -97,7 +124,7 @@ def _voter(line: int, columns: Sequence[str], cells: Sequence[str], *, needs_wei
             f"line {line}: the weight of '{name}' is '{weight}', expected plain digits without a leading zero, at "
             f"most {WEIGHT_MAX}. If it is no weight, name the columns in a first line, or put the name in quotes"
         )
-    return row | {"weight": weight}
+    return row | {"name": name, "weight": weight}
 
 
 def _refuse_unread_numbers(line: int, head: Sequence[str], columns: Sequence[str], voters: Sequence[Row]) -> None:
@@ -176,8 +203,10 @@ def _columns(line: int, head: Sequence[str]) -> list[str]:
     labels = [column for column in columns if column != "weight"]
     if re.fullmatch("e-?mail( address)?", ",".join(labels)):  # the addresses serve as names
         columns[columns.index(labels[0])] = "name"
-    if "name" not in columns:
-        raise ValueError(f"line {line}: this heading has no column 'name'. {_NAME_COLUMNS}")
+    if not _name_columns(columns):
+        raise ValueError(
+            f"line {line}: this heading has no column 'name', nor one 'first name' and one 'last name'. {_NAME_COLUMNS}"
+        )
     if twice := next((one for one in columns if one and columns.count(one) > 1), None):
         raise ValueError(f"line {line}: two columns give the {twice}. Rename one")
     return columns

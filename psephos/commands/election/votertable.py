@@ -102,7 +102,9 @@ def write_rows(path: Path, first: Iterable[str], rows: Sequence[Row]) -> None:
     writer = csv.writer(text)
     writer.writerow(map(inert, columns))
     writer.writerows([inert(row.get(name, "")) for name in columns] for row in rows)
-    write_atomically(path, text.getvalue(), mode=0o600)
+    content = text.getvalue()
+    mark = "" if content.isascii() else "\ufeff"  # without the byte order mark, Excel does not read UTF-8
+    write_atomically(path, mark + content, mode=0o600)
 
 
 def whole_number(path: Path, row: Row, column: str, default: int = 1) -> int:
