@@ -18,6 +18,7 @@ VARIABLE = "PSEPHOS_SMTP_PASSWORD"
 TIMEOUT_S = 120
 MESSAGES_PER_CONNECTION = 20  # many servers hang up after some dozens
 _PORTS = {"smtps": 465, "smtp": 587}
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # what versions of OpenSSL call a greeting in plain text
 _NOT_ADMITTED = 530  # this reply is about the session, not about an address
 _TEMPORARY = range(400, 500)
 _QUOTA = re.compile(r"\d+ #?5\.4\.5\b")  # how Gmail and others say that the sender has reached the day's limit
@@ -52,6 +53,8 @@ class MailServer:
         if not self._host or parts.password is not None:
             raise CommandError(f"{expected}. A password belongs in --password-file or {VARIABLE}")
         self._begins_with_tls = parts.scheme == "smtps"
+        if not self._begins_with_tls and self._port == _PORTS["smtps"]:  # each side would wait for the other
+            raise CommandError(f"--smtp: port {self._port} expects TLS from the start, so write smtps://, not smtp://")
         self._user = unquote(parts.username or "") or sender
         self._password = os.environ.get(VARIABLE)
         if password_file is not None:
@@ -64,13 +67,27 @@ class MailServer:
         self._smtp: smtplib.SMTP | None = None
         self._messages = 0
 
+    def _open(self, context: ssl.SSLContext) -> smtplib.SMTP:
+        """Connect, and read the greeting. Raises CommandError if the port seems to need the other scheme."""
+        try:
+            if self._begins_with_tls:
+                return smtplib.SMTP_SSL(self._host, self._port, timeout=TIMEOUT_S, context=context)
+            return smtplib.SMTP(self._host, self._port, timeout=TIMEOUT_S)
+        except (ssl.SSLError, smtplib.SMTPServerDisconnected) as error:
+            port = f"--smtp: port {self._port} of {self._host}"
+            if not self._messages and not self._begins_with_tls:
+                raise CommandError(
+                    f"{port} sends no greeting. If it expects TLS, write smtps://, not smtp://"
+                ) from None
+            if getattr(error, "reason", None) in _NOT_TLS:
+                raise CommandError(f"{port} does not begin with TLS, so write smtp://, not smtps://") from None
+            raise
+
     def _connect(self) -> smtplib.SMTP:
         self.close()
         context = ssl.create_default_context()
-        if self._begins_with_tls:
-            self._smtp = smtplib.SMTP_SSL(self._host, self._port, timeout=TIMEOUT_S, context=context)
-        else:
-            self._smtp = smtp = smtplib.SMTP(self._host, self._port, timeout=TIMEOUT_S)
+        self._smtp = smtp = self._open(context)
+        if not self._begins_with_tls:
             smtp.ehlo_or_helo_if_needed()
             # A relay on this computer often offers a certificate that nobody can check. So use it only where needed.
             if not is_loopback(self._host) or (
@@ -84,7 +101,7 @@ class MailServer:
     def send(self, message: EmailMessage) -> str | None:
         """Send a message with one recipient. Returns why the server refuses the address, or None.
 
-        Raises TryLater, or OSError if no message can be sent.
+        Raises TryLater. If no message can be sent, raises OSError, or CommandError for a wrong scheme.
         """
         smtp = None
         try:
