@@ -96,7 +96,10 @@ class LogMethods(MethodGroup):
 
     @rpc("eth_getLogs", _QUERY, result=list_of(EVENT_LOG))
     async def get_logs(self, query: LogQuery) -> list[Fragment]:
-        """The event logs that match a filter. Only final blocks are searched."""
+        """The event logs that match a filter. Only final blocks are searched.
+
+        If one block alone has more than `logs_max` of them, read that block with eth_getBlockReceipts.
+        """
         return await self._search.all(query)
 
     @rpc("eth_newFilter", _QUERY, result=QUANTITY)

@@ -74,12 +74,18 @@ class LogSearch:
         """Return all matching event logs. Raises RpcError if the query covers too many blocks or logs."""
         span = self._span(query)
         found, next_height = await self._scan(LogMatcher(query), span)
+        if next_height == span.start < span.stop:
+            raise RpcError(
+                LIMIT_EXCEEDED,
+                f"query returned more than {self._limits.logs_max} event logs in block {next_height:#x} alone; "
+                "read that block with eth_getBlockReceipts" + setting("logs_max"),
+            )
         if next_height < span.stop:
             blocks = f"searched more than {self._limits.log_blocks_max} blocks, or " if query.addresses else ""
             raise RpcError(
                 LIMIT_EXCEEDED,
                 f"query {blocks}returned more than {self._limits.logs_max} event logs; "
-                f"try {span.start:#x} to {max(span.start, next_height - 1):#x}" + setting("log_blocks_max", "logs_max"),
+                f"try {span.start:#x} to {next_height - 1:#x}" + setting("log_blocks_max", "logs_max"),
             )
         return found
 

@@ -151,6 +151,23 @@ class TestLimits:
             await rpc("eth_getLogs", {"fromBlock": "0x1", "toBlock": "0x3"})
         assert len(await rpc("eth_getLogs", {"fromBlock": "0x1", "toBlock": "0x2"})) == 2
 
+    async def test_a_block_with_too_many_logs_is_left_to_its_receipts(self, rpc: Caller, node: LoneNode) -> None:
+        node.include(anchor(node, 0))
+        crowded = node.include(*(anchor(node, number) for number in range(1, 5))).block.hash
+        node.include()
+        filter_id = await rpc("eth_newFilter", {"fromBlock": "0x2"})
+        for call in (
+            ("eth_getLogs", {"fromBlock": "0x2", "toBlock": "0x2"}),
+            ("eth_getLogs", {"fromBlock": "0x2", "address": "0x" + ADDRESSES["Anchors"].hex()}),
+            ("eth_getLogs", {"blockHash": "0x" + crowded.hex()}),
+            ("eth_getFilterLogs", filter_id),
+        ):
+            with pytest.raises(RpcFailure, match="in block 0x2 alone; read that block with eth_getBlockReceipts"):
+                await rpc(*call)
+        with pytest.raises(RpcFailure, match="try 0x1 to 0x1"):
+            await rpc("eth_getLogs", {"fromBlock": "0x1"})
+        assert sum(len(receipt["logs"]) for receipt in await rpc("eth_getBlockReceipts", "0x2")) == 4
+
     async def test_only_the_blocks_of_the_addresses_count_towards_the_limit(self, rpc: Caller, node: LoneNode) -> None:
         anchors, elections = ("0x" + ADDRESSES[name].hex() for name in ("Anchors", "Elections"))
 
