@@ -26,6 +26,7 @@ server {{
     access_log off;                     # addresses, times and queries could link voters to ballots
     error_log /dev/null;                # an error of any level quotes the address and the query, too
     client_max_body_size 8m;
+    large_client_header_buffers 2 32k;  # browsers send the cookies of other programs, too
     limit_conn {upstream}_requests 3000;  # open requests of one address: an HTTP/2 connection carries many
     location / {{
         proxy_pass http://{upstream};

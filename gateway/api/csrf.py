@@ -12,6 +12,7 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy, istr
 
 from gateway.messages.problems import Problem
+from serving.http.bodies import media_type
 from serving.http.cors import Cors
 from serving.http.hosts import Hosts
 
@@ -70,5 +71,5 @@ def require_json(request: web.Request) -> None:
         if not request.body_exists:
             return
         raise Problem(415, "not-json-type", f"The body has no Content-Type; expected {JSON}.")
-    if found != JSON and request.content_type != JSON:
+    if media_type(request) != JSON:
         raise Problem(415, "not-json-type", f"The Content-Type is {found[:SHOWN_MAX]!r}; expected {JSON}.")

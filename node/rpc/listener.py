@@ -22,7 +22,7 @@ from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
 from serving.admission.fairness import CLIENT, Allowance, FairSlots
-from serving.http.bodies import BodyRefused, BodyTooLarge, read_body
+from serving.http.bodies import BodyRefused, BodyTooLarge, media_type, read_body
 from serving.http.connections import ConnectionGuard
 from serving.http.cors import Cors
 from serving.http.fast_requests import bytes_after, bytes_after_upgrade
@@ -165,9 +165,8 @@ class RpcListener:
     async def _post(self, request: web.Request) -> web.Response:
         # The JSON content type is required in order to prevent cross-site request forgery (CSRF). A browser sends this
         # content type to another site only if CORS permits it.
-        # The first comparison is a fast path that avoids parsing the header.
-        if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type not in JSON_TYPES:
-            return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
+        if media_type(request) not in JSON_TYPES:
+            return refusal(415, f"invalid content type {media_type(request)[:200]!r}: only {JSON} is supported")
         try:
             body = await read_body(request, self._guard)
         except BodyRefused as refused:  # the client's fault: the body is invalid, too slow, or cut off

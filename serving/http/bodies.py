@@ -32,6 +32,14 @@ ANY_RATIO_BYTES = 1 << 20  # up to this size, a body may have shrunk by any rati
 SLICE_BYTES = 16 << 10  # compressed data are decompressed in such slices; more than one slice goes to a thread
 
 
+def media_type(request: web.BaseRequest) -> str:
+    """The request's Content-Type in lower case, without parameters such as `charset`. Empty if there is none.
+
+    Use this instead of aiohttp's `content_type`, which needs seconds for a header with thousands of semicolons.
+    """
+    return request.headers.get(hdrs.CONTENT_TYPE, "").partition(";")[0].strip().lower()
+
+
 class BodyRefused(Exception):
     """A request body cannot be read. Carries the HTTP status, a stable error code and a message."""
 

@@ -6,8 +6,8 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import RawHeaders
 
 KEPT_HEADER_BYTES_MAX = 8 << 10
-# aiohttp allows 1 MiB. But a WebSocket keeps its headers, and so does a request whose client has hung up, and no budget
-# counts them then. nginx allows as much as we do (`large_client_header_buffers`).
+# The limit for all headers of a request, and so for one. A WebSocket keeps its headers, and so does a request whose
+# client has hung up, and no budget counts them then. Our files for nginx repeat it (`large_client_header_buffers`).
 HEADER_BYTES_MAX = 32 << 10
 
 

@@ -69,6 +69,7 @@ class HttpServer:
             loop=loop,
             access_log=None,  # no log line for each request
             lingering_time=LINGERING_S,
+            max_field_size=HEADER_BYTES_MAX,  # a browser sends all cookies of a host, to any port, in one header
             auto_decompress=False,  # `read_body` decompresses
             keepalive_timeout=self._guard.idle_s,
         )

@@ -102,6 +102,7 @@ def configure(name: str, level: str, format_: Format) -> None:
     handler.setFormatter(JsonFormatter(name) if format_ == "json" else TextFormatter(name))
     logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.getLogger("aiohttp.server").addFilter(_is_a_failure)
+    logging.getLogger("aiohttp.websocket").setLevel(logging.ERROR)  # its warning quotes a caller's address and header
     for library in ("httpx", "httpcore"):  # below WARNING, they log each request
         logging.getLogger(library).setLevel(logging.WARNING)
     while EARLY_WARNINGS:

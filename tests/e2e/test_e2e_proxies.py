@@ -83,10 +83,20 @@ def test_no_other_listener_lets_a_cache_keep_a_response(keyed: Cluster) -> None:
     call = {"jsonrpc": "2.0", "id": 1, "method": "eth_sendRawTransaction", "params": ["0x00"]}
     for url in urls:
         site = url.removesuffix("/metrics")
-        responses = [keyed.http.post(site, json=call), keyed.http.get(site, headers={"Long": "x" * 9000})]
+        responses = [keyed.http.post(site, json=call), keyed.http.get(site, headers={"Long": "x" * 33_000})]
         paths = ("/", "/health", "/ready", "/records", "/metrics", "/snapshot", "/unknown")
         responses += [keyed.http.get(site + path) for path in paths]
         assert {response.headers.get("Cache-Control") for response in responses} == {"no-store"}, url
+
+
+def test_every_listener_and_caddy_take_the_cookies_of_other_programs(keyed: Cluster, tmp_path: Path) -> None:
+    (recipe,) = re.findall(r"(?s)```caddyfile\n(.*?) *```", section("Reaching the voters"))
+    urls = [keyed.gateway_url, keyed.rpc_url(1), f"http://127.0.0.1:{keyed.ports['bootnode']}/records"]
+    urls += [file.read_text().strip() for file in keyed.data_dir.glob("*/*.url")]
+    with caddy(textwrap.dedent(recipe), keyed.gateway_url, tmp_path) as proxy:
+        for url in (*urls, proxy):
+            usual = keyed.http.get(url).status_code
+            assert keyed.http.get(url, headers={"Cookie": "a=" + "x" * 32_000}).status_code == usual != 400, url
 
 
 def test_caddy_logs_nothing_about_a_request_that_fails(tmp_path: Path) -> None:

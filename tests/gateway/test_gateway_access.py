@@ -264,7 +264,7 @@ async def test_slow_senders_are_closed_in_time(network: Network, first: bytes, d
     "request_",
     [
         b"GET /health?" + b"x" * 9000 + b" HTTP/1.1\r\nHost: x\r\n\r\n",
-        b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: " + b"x" * 9000 + b"\r\n\r\n",
+        b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: " + b"x" * 33_000 + b"\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00",  # TLS
         b"GET /health HTTP/9\r\n\r\n",
     ],

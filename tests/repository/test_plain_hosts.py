@@ -1,5 +1,6 @@
 """The units in deploy/systemd, and nginx's servers for a gateway and for JSON-RPC, with the real tools."""
 
+import asyncio
 import contextlib
 import re
 import shlex
@@ -17,6 +18,7 @@ from cluster.network import Process
 from cluster.production import render_nginx
 from psephos.cli import build_parser
 from serving.http.connections import ConnectionGuard, GuardedConnection
+from serving.http.handler import HEADER_BYTES_MAX
 from tests.support.cluster.processes import ROOT, free_ports, until
 from tests.support.gateway.fixtures import network  # noqa: F401
 from tests.support.gateway.network import Network, key_for
@@ -142,3 +144,18 @@ async def test_the_recipe_for_https(network: Network, tmp_path: Path, monkeypatc
             assert (await cast.json())["status"] == "confirmed"
             assert (await heads.receive_json(timeout=30))["method"] == "eth_subscription"
         assert at_node == {"127.0.0.1", "127.0.0.2"}, "other clients do not come from the gateway's address"
+
+
+@pytest.mark.slow
+@needs_loopback_addresses
+@pytest.mark.parametrize("version", ["1.1", "2"])
+async def test_nginx_passes_one_header_as_large_as_all_may_be(network: Network, tmp_path: Path, version: str) -> None:  # noqa: F811
+    cookie = "Cookie: a=" + "x" * (HEADER_BYTES_MAX - 500)
+    line = [tool("curl"), f"--http{version}", "-skm30", "--noproxy", "*", "-o", "/dev/null", "-H", cookie]
+    line += ["--connect-to", "::127.0.0.1:", "-w", "%{http_version} %{http_code}"]
+    async with network.gateway(**tomllib.loads(block("toml")), api_keys=[key_for("vote")[1]]) as (_, api):
+        with nginx(tmp_path, api.url, network.rpc_url) as port:
+            for host in ("vote.example", "rpc.example"):
+                asked = [*line, "-H", f"Host: {host}", f"https://{host}:{port}/health"]
+                done = await asyncio.to_thread(subprocess.run, asked, capture_output=True, text=True, check=False)
+                assert done.stdout == f"{version} 200", host

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+import httpx
 import orjson
 import pytest
 
@@ -487,9 +488,27 @@ async def test_pipelined_requests_are_dropped_when_their_client_hangs_up(
 async def test_headers_are_limited_in_sum(network: Network, send: Send) -> None:
     async with network.gateway() as (_, api):
         await api.vote("first")
-        for count, status in ((4, " 200 "), (5, " 431 ")):
-            for sent in (get("/health", count * LONG_HEADER), request("second", wait=30, more=count * LONG_HEADER)):
-                assert status in (await read_response((await send(api, sent))[0]))[0]
+        cookie = f"Cookie: a={'x' * 32_000}\r\n"
+        for headers, status in ((4 * LONG_HEADER, 200), (5 * LONG_HEADER, 431), (cookie, 200), (2 * cookie, 431)):
+            for sent in (get("/health", headers), request("second", wait=30, more=headers)):
+                assert f" {status} " in (await read_response((await send(api, sent))[0]))[0]
+
+
+@pytest.mark.parametrize(
+    ("content_type", "status"),
+    [("Application/JSON ;" + "(" * 30_000, 200), ("a/b;" + "(" * 30_000, 415)],
+    ids=["json", "other"],
+)
+async def test_the_parameters_of_a_content_type_are_not_parsed(
+    network: Network, content_type: str, status: int
+) -> None:
+    """aiohttp's parser fails on these brackets, and needs many seconds for as many semicolons."""
+    vote = {"voter_id": "ann", "election_id": 1, "choice": 0}
+    call = {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}
+    headers = {"Content-Type": content_type, "Prefer": "wait=30"}
+    async with network.gateway() as (_, api), httpx.AsyncClient(trust_env=False, timeout=60) as client:
+        for url, body in ((api.url + SUBMIT, vote), (network.rpc_url, call)):
+            assert (await client.post(url, json=body, headers=headers)).status_code == status
 
 
 async def test_a_download_holds_no_part_while_it_queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

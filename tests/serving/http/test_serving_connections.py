@@ -188,6 +188,24 @@ async def test_only_the_lines_outside_a_body_of_declared_length_wait(lines: int)
         await server.stop()
 
 
+async def test_unfinished_headers_of_the_largest_size_stay_within_the_bound() -> None:
+    guard = ConnectionGuard(connections_max=9, sender_s=60, idle_s=60, bytes_max=1 << 20)
+    server = HttpServer(web.Application(), guard, backlog=9, shutdown_s=1)
+    address = await server.start("127.0.0.1", 0)
+    unfinished = b"GET / HTTP/1.1\r\n" + b"Cookie: %s\r\n" % (b"x" * 32_000) * 20
+    writers = [(await asyncio.open_connection(*address))[1] for _ in range(2)]
+    try:
+        writers[0].write(unfinished)
+        await until(lambda: guard.received_bytes == len(unfinished), "the headers count")
+        writers[1].write(unfinished)
+        await until(lambda: len(guard._connections) == 1, "one connection is closed to make room")
+        assert guard.received_bytes <= len(unfinished)
+    finally:
+        for writer in writers:
+            writer.transport.abort()
+        await server.stop()
+
+
 def connect(guard: ConnectionGuard, address: str) -> GuardedConnection:
     connection = guard.factory(DiscardingProtocol)()
     connection.connection_made(FakeTransport(address))

@@ -90,6 +90,7 @@ def test_everything_goes_to_standard_error(format_: str, monkeypatch: pytest.Mon
     configure("validator-1", "INFO", format_)  # type: ignore[arg-type]  # once more changes nothing
     logging.getLogger("anywhere").info("hello")
     logging.getLogger("anywhere").debug("quiet")
+    logging.getLogger("aiohttp.websocket").warning("a caller's address, and the subprotocols that it has asked for")
     (line,) = stream.getvalue().splitlines()
     assert "hello" in line
     assert line.startswith("{") == (format_ == "json")
