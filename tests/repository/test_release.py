@@ -16,7 +16,7 @@ from serving.version import VERSION
 
 ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-PACKAGES = sorted({path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"})
+PACKAGES = sorted({path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench", "scripts"})
 
 
 @pytest.mark.parametrize(
