@@ -1,4 +1,4 @@
-"""Checks that faulty validators can neither lengthen the timeouts nor backdate blocks, as SECURITY.md promises."""
+"""Checks that faulty validators can lengthen timeouts and backdate blocks only as docs/reference/limits.md says."""
 
 import math
 

@@ -1,7 +1,8 @@
 """Decides what happens when a transaction raises an exception that the rules do not declare: a bug of this program.
 
 All validators run the same code, so such a transaction would end them all. A node therefore treats it as invalid, as
-Besu does. It never gets a receipt, which would make the bug a rule of the chain. SECURITY.md has the limits.
+Besu does. It never gets a receipt, which would make the bug a rule of the chain.
+Some bugs are not contained: see docs/reference/limits.md#disks-floods-and-bugs.
 """
 
 import logging

@@ -500,7 +500,7 @@ def test_an_election_belongs_to_its_registrars(key: SigningKey) -> None:
 
 
 @pytest.mark.slow
-@cannot("one validator", "drop ballots that came before a gateway was asked to close, within the limits in SECURITY.md")
+@cannot("one validator", "drop ballots that came before a gateway was asked to close, within the limits on backdating")
 @pytest.mark.parametrize("network", [1, 2], indirect=True)
 async def test_a_backdated_close_drops_no_ballot(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, api):

@@ -93,7 +93,7 @@ def wheels(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     copy, out = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("wheels")
     left_out = shutil.ignore_patterns("__pycache__", "build", "*.egg-info")
     shutil.copytree(ROOT / "client", copy / "client", ignore=left_out)
-    for package in (path.parent for path in ROOT.glob("*/__init__.py")):
+    for package in (path.parent for path in ROOT.glob("*/__init__.py") if path.parent.name != "tests"):
         shutil.copytree(package, copy / "server" / package.name, ignore=left_out)
     for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, copy / "server")

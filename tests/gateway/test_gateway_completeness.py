@@ -55,7 +55,7 @@ def test_many_more_histories(tmp_path: Path, seed: int, backend: Backend) -> Non
 
 
 def test_the_oracle_accepts_only_the_documented_reasons_for_a_rejection() -> None:
-    section = (ROOT / "SECURITY.md").read_text().partition("\n## Completeness")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/reference/limits.md").read_text().partition("\n### Completeness")[2].partition("\n## ")[0]
     assert [code for code in oracle.REASONS if f"`{code}`" not in section] == []
 
 

@@ -41,7 +41,7 @@ def judge(
         if begin_s <= usage.at_s <= end_s + (phase.recovery_s or 0):
             memory[usage.name] = max(memory[usage.name], usage.resident_bytes)
     breaches = _breaches(phase, p99, missing, max(memory.values(), default=0))
-    is_promised = phase.name not in (CONTROL_PHASE, TOGETHER)  # SECURITY.md has limits only for one attack alone
+    is_promised = phase.name not in (CONTROL_PHASE, TOGETHER)  # we promise limits only for one attack alone
     missed = ", ".join(breaches) + ("" if is_promised or missing else " (only a goal)")
     return {
         "attack": phase.name,

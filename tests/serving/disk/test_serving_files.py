@@ -54,7 +54,8 @@ def test_macos_flushes_the_drive_and_hides_no_failure(
 
 
 def modules_with(pattern: str) -> set[str]:
-    packages = [path.parent for path in ROOT.glob("*/__init__.py") if path.parent.name not in ("tests", "bench")]
+    others = ("tests", "bench", "scripts")
+    packages = [path.parent for path in ROOT.glob("*/__init__.py") if path.parent.name not in others]
     modules = [path for package in packages for path in package.rglob("*.py")]
     return {str(path.relative_to(ROOT)) for path in modules if re.search(pattern, path.read_text())}
 

@@ -341,7 +341,7 @@ class Generator:
         await self._stage.start(self._site(lambda site: not site.is_up))
 
     async def lose_journal(self) -> None:
-        """Only after the account's first transaction: SECURITY.md says that an earlier loss goes unnoticed."""
+        """Only after the account's first transaction: an earlier loss goes unnoticed (docs/reference/limits.md)."""
         state = self._network.node.chain.state()
         self._stage.lose_journal(
             await self._stop_for_loss(lambda site: state.nonce(bytes.fromhex(site.address[2:])) > 0)

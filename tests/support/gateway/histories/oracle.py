@@ -325,7 +325,8 @@ def _waits_for_nobody(sighting: Sighting) -> bool:
     return bool(sighting.results["state"] == "delivering" and sighting.results["waiting_for_gateways"] == [])
 
 
-# The cases in which SECURITY.md admits that a `complete` result lacks a vote, as far as these histories can cause them.
+# The cases in which docs/reference/limits.md admits that a `complete` result lacks a vote, as far as these histories
+# can cause them.
 EXCEPTIONS: tuple[Callable[[Judge, Attempt], bool], ...] = (Judge.was_voted_out,)
 
 # The `code` of each rejection that these histories can cause, and when it is true.

@@ -48,7 +48,7 @@ class Stage:
         if site not in self.sites:
             self.sites.append(site)
         await site.start(rpc=self._timing)
-        if not self._is_well(site):  # nothing could correct its clock, as SECURITY.md admits
+        if not self._is_well(site):  # nothing could correct its clock, as docs/reference/limits.md admits
             site.clock.ahead_s = 0
         self.note_situation()
 
