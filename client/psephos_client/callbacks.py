@@ -9,7 +9,9 @@ from typing import Any, Protocol
 
 from psephos_client.errors import InvalidCallback
 
-AGE_S_MAX = 300  # a gateway signs each attempt anew, so an older callback is a replay
+# A gateway signs each attempt anew, so an old signature means a replay. The limit must allow for clocks that differ;
+# its exact value is a guess.
+AGE_S_MAX = 300
 _SECRET_BYTES = 32
 _SECRET_TEXT = re.compile(r"(?:0[xX])?([0-9a-fA-F]{64})")
 _SIGNATURE = re.compile(r"t=([0-9]{1,12}),v1=([0-9a-f]{64})")

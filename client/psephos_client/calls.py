@@ -1,7 +1,11 @@
-"""The methods of both clients, each written once and without I/O. A client passes its pool as the first argument.
+"""The methods of both clients, each written once and without I/O.
 
-Each may raise Refused or OutcomeUnknown, and takes `timeout_s` to replace the client's. With `wait=True`, a call that
-writes returns only once its record is final; otherwise also while that is `pending` on a gateway's disk.
+Each function returns the steps of one call (see `pool`). `clients` turns it into a method, and passes the client's pool
+as the first argument.
+
+Each method may raise Refused or OutcomeUnknown, and takes `timeout_s` to replace the client's timeout. With
+`wait=True`, a call that writes returns only once its record is final. Otherwise it may also return while the record is
+`pending` on a gateway's disk.
 """
 
 import unicodedata
@@ -38,8 +42,10 @@ from psephos_client.pool import (
 )
 from psephos_client.values import choice_field, id_text, to_json
 
-RECOUNT_FAILURES_MAX = 3  # a recount is lost if its gateway fails this often in a row
-ID_CHARS_MAX = 256  # a gateway refuses a longer id, and normalising one can take quadratic time
+# A recount is begun anew if its gateway gives no response this many times in a row. The value is a guess.
+RECOUNT_FAILURES_MAX = 3
+# A longer id is not normalised, since that can take quadratic time. A gateway refuses ids of over 256 bytes anyway.
+ID_CHARS_MAX = 256
 
 
 def _post(path: str, shape: shapes.Shape, body: object) -> Request:
@@ -164,7 +170,7 @@ def submit_votes(
     if unknown := [one.error for one in deliveries if isinstance(one.error, OutcomeUnknown)]:
         first = unknown[0]
         error = OutcomeUnknown(f"{len(unknown)} of {len(results)} votes are open. {first}", first.code, first.problem)
-        error.outcomes = [one and one | {"transaction_id": None} for one in results]  # it may name the voter
+        error.outcomes = [one and one | {"transaction_id": None} for one in results]  # the id may name a voter
         raise error
     if not last and deliveries[0].error is not None:
         raise deliveries[0].error
@@ -174,9 +180,10 @@ def submit_votes(
 
 
 def _rows(votes: Iterable[object], wait: bool) -> tuple[list[Delivery], dict[int, str]]:
-    """A delivery for each row, and by index the reasons why some rows cannot be sent as JSON.
+    """Make a delivery for each row of the caller's list. Also returns, by index, why some rows cannot be sent as JSON.
 
-    `null` goes out instead of such a row. A gateway rejects it alone, and its response completes the call's result.
+    Such a row is sent as `null`, which a gateway rejects without harm to the other votes. So the call gets a gateway's
+    response, from which to build its result, even if no row can be sent.
     """
     if hasattr(votes, "keys"):  # one vote, or a table of pandas: its rows would be the names of the fields
         raise TypeError(f"votes: {type(votes).__name__}, expected a list of votes")
@@ -197,7 +204,10 @@ def _rows(votes: Iterable[object], wait: bool) -> tuple[list[Delivery], dict[int
 
 
 def _keep_each_voters_order(deliveries: Sequence[Delivery]) -> None:
-    """Else a voter's first vote could be `not_taken`, and arrive after the second."""
+    """Make each vote wait for the same voter's previous vote in the list, unless the two are identical.
+
+    If both went out together, a gateway might take only the second. The first would be sent again, and arrive last.
+    """
     latest: dict[tuple[str, str], Delivery] = {}
     for one in deliveries:
         if (voter := _voter(one)) is not None:
@@ -249,6 +259,12 @@ def get_vote_confirmation_status(
 
 
 def _vote_status(call: Call, request: Request) -> Steps[Any]:
+    """Ask every gateway that is up for a vote's status, and return the response that tells the caller the most.
+
+    A response that shows a second, refused ballot under the same id comes first. Next comes a pending or rejected
+    ballot that no gateway shows as confirmed. Otherwise `confirmed` beats `pending`, `rejected` and `unknown`, in this
+    order.
+    """
     first = Delivery(request)
     found = [(yield from deliver(call, first, reconsiders=False))]
     for gateway in call.others(first.home):
@@ -301,7 +317,11 @@ def _waiting(pool: Pool, max_wait_seconds: float | None) -> Call:
 
 
 def _poll(lookup: Steps[Any]) -> Steps[Any]:
-    """Look for a record that may be on its way. A refusal of the lookup must not pass for one of the record."""
+    """Run one lookup of a record that may still be on its way. If it is not found, its status is "unknown".
+
+    A refused lookup, as with a wrong API key, raises OutcomeUnknown. Refused would claim that the record does not
+    count.
+    """
     try:
         return (yield from lookup)
     except NotFound:
@@ -339,14 +359,17 @@ def get_vote_receipt(
 
 
 def _receipt(call: Call, request: Request) -> Steps[Any]:
-    repeats = count(5)  # from here on, a pause has the second that `Retry-After` asks for
+    repeats = count(5)  # from the fifth repeat on, a pause lasts at least the 1 s that `Retry-After` asks for
     while (document := (yield from _find(call, request))).get("status") == "pending":
         yield from _pause(call, next(repeats), "The record is pending")
     return document
 
 
 def _find(call: Call, request: Request) -> Steps[Any]:
-    """Read something that may be pending at another gateway, or in a block that only another has yet."""
+    """Read something, and ask the other gateways too before raising NotFound.
+
+    The record may be pending at another gateway, or be in a block that only another gateway has seen so far.
+    """
     first = Delivery(request)
     try:
         return (yield from deliver(call, first))
@@ -383,7 +406,11 @@ def create_election(
 
 
 def _election_change(path: str, body: object, wait: bool) -> Delivery:
-    """A gateway that cannot read the election just then says `confirmed` without it. `wait` waits for it, too."""
+    """The delivery of an election's creation or change.
+
+    A gateway that cannot read the election at that moment answers `confirmed` without the election's fields. With
+    `wait`, the client then asks again, until the response has the election's `state`.
+    """
     return Delivery(_post(path, shapes.taken, body), writes=True, wait=wait, final_field="state")
 
 
@@ -556,7 +583,7 @@ def wait_for_anchor(
     root = merkle_root.lower().removeprefix("0x")
     own = {"merkle_root": root, "product_count": product_count, "algorithm": algorithm or "unspecified"}
     repeats = count()
-    turns = cycle(pool.gateways)  # in turns, since one may be cut off from the validators
+    turns = cycle(pool.gateways)  # poll the gateways in turn, since one may be cut off from the validators
     not_before_s: dict[Gateway, float] = {}  # shared by the polls, so that each obeys an earlier `Retry-After`
     while True:
         turn = next(turns)

@@ -1,6 +1,10 @@
-"""The two clients: they carry out the steps of `calls` with httpx, one by blocking and one with asyncio.
+"""The two clients, which carry out the steps of `calls` with httpx: `Client` blocks, and `AsyncClient` uses asyncio.
 
-Each attempt borrows a transport for itself, since httpx may close a connection that another thread is using.
+All rules for retries and failover are in generators that do no I/O (see `pool`). A client's `_run` takes a step from
+such a generator, sends the request or sleeps, and passes the result back. So both clients follow the same rules.
+
+Each attempt has an httpx transport to itself, which it borrows from `connections`. In a shared transport, httpx may
+close a connection that another thread is using.
 """
 
 import asyncio
@@ -49,8 +53,9 @@ _AsyncSender = Callable[[Send], Awaitable[Response | NoResponse]]
 
 log = logging.getLogger("psephos_client")  # it has no NullHandler, so warnings reach stderr unless logging is set up
 
-# Four times the largest receipt that a verifier reads. The largest results, 32 STV counts that repeat 128 KiB of
-# escaped names twice in each of 30 rounds, stay below half of it.
+# A larger response counts as no response, so that a server cannot fill the client's memory. The limit is four times the
+# largest receipt that a verifier reads. The largest election results stay below half of it: they have 32 STV counts,
+# which repeat 128 KiB of escaped names twice in each of 30 rounds.
 RESPONSE_BYTES_MAX = 64 << 20
 _LIMITS = httpx.Limits(keepalive_expiry=IDLE_S_MAX)
 _OWN_HEADERS = ("accept-encoding", "content-length", "content-type", "prefer", "transfer-encoding")
@@ -92,10 +97,10 @@ class _Base:
         urls = dict.fromkeys(_check_url(index, url) for index, url in enumerate(given))
         if not urls:
             raise ValueError("gateways: empty, expected at least one URL")
-        chance = random.SystemRandom().random  # differs between forked workers
+        chance = random.SystemRandom().random  # unlike a `random.Random`, it gives each forked worker other numbers
         self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), self._clock, chance)
         self._headers = httpx.Headers({"Content-Type": "application/json", "User-Agent": "psephos-client"})
-        # Responses are read raw: a few packed bytes could fill the memory.
+        # Responses are never decompressed, because a few compressed bytes could fill the memory.
         self._headers["Accept-Encoding"] = "identity"
         self._headers.update(_check_headers(headers or {}))
         if api_key:
@@ -105,7 +110,8 @@ class _Base:
                 self._headers["X-API-Key"] = api_key.strip()
             else:
                 self._headers["Authorization"] = f"Bearer {api_key.strip()}"
-        needs_authorities = any(url.startswith("https:") for url in urls)  # loading them takes longer than a vote
+        # Loading the certificate authorities takes longer than a vote, so it is done only if a URL needs them.
+        needs_authorities = any(url.startswith("https:") for url in urls)
         self._tls = (None if isinstance(verify, bool) else verify) or (
             httpx.create_ssl_context() if needs_authorities else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         )
@@ -114,7 +120,7 @@ class _Base:
         self._groups: dict[int, Any] = {}
 
     def _groups_of_process(self, kind: type[T]) -> T:
-        """A forked child must not wait for its parent's threads, nor for a lock that they held."""
+        """This process's groups. A forked child gets new ones, or it would wait for its parent's threads and locks."""
         pid = os.getpid()
         return cast("T", self._groups.get(pid) or self._groups.setdefault(pid, kind()))
 
@@ -127,14 +133,14 @@ class _Base:
 
 
 class _Wait:
-    """An attempt's wait for a free connection, for which its gateway gets no blame."""
+    """An attempt's wait for a free connection. The time that it takes is not held against the gateway."""
 
     def __init__(self, gateway: Gateway, left_s: float, clock: Callable[[], float]) -> None:
         self._gateway = gateway
         self._clock = clock
         self._failures = gateway.failures
         self._ended_s: float | None = None  # stays None if there is no need to wait
-        self.limit_s = left_s / 2  # the rest is for the request, or for another gateway
+        self.limit_s = left_s / 2  # the other half is for the request itself, or for another gateway
         self.unsent: NoResponse | None = None  # why the request is not to be sent
 
     def end(self, *, has_slot: bool) -> None:
@@ -145,7 +151,7 @@ class _Wait:
             self.unsent = NoResponse("all of this client's connections to it were in use", was_sent=False, is_own=True)
 
     def excuse(self, step: Send, result: Response | NoResponse) -> Response | NoResponse:
-        """Add the wait to the attempt's result. If the call's time has run out, the wait may be the cause."""
+        """Note in the result when the wait ended. If the call's time has run out after a wait, blame the client."""
         if self._ended_s is None:
             return result
         if isinstance(result, NoResponse) and self._clock() >= step.end_s:
@@ -154,7 +160,7 @@ class _Wait:
 
 
 def _check_url(index: int, text: str) -> str:
-    """The error does not quote the URL, which may hold a key."""
+    """Return a gateway's URL without a final slash. The ValueError does not quote the URL, which may hold a key."""
     with contextlib.suppress(httpx.InvalidURL):
         url = httpx.URL(text.strip())
         if url.scheme in ("http", "https") and url.host and not (url.userinfo or url.query or url.fragment):
@@ -163,7 +169,7 @@ def _check_url(index: int, text: str) -> str:
 
 
 def _check_proxy(text: str) -> httpx.Proxy:
-    """The error does not quote the URL, which may hold a password."""
+    """Parse a proxy's URL. The ValueError does not quote the URL, which may hold a password."""
     with contextlib.suppress(httpx.InvalidURL):
         url = httpx.URL(text)
         if url.scheme in ("http", "https") and url.host:
@@ -172,7 +178,10 @@ def _check_proxy(text: str) -> httpx.Proxy:
 
 
 def _check_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
-    """A malformed header would fail each attempt, and look like an outage. The error quotes no value."""
+    """Return the caller's headers, or raise a ValueError that quotes no header's value.
+
+    Without this check, a malformed header would fail each attempt, and look like an outage.
+    """
     for name, value in headers.items():
         if name.lower() in _OWN_HEADERS:
             raise ValueError(f"headers[{name!r}]: expected none of the client's own ({', '.join(_OWN_HEADERS)})")
@@ -185,7 +194,8 @@ def _check_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
 def _log_step(method: str, step: Step) -> None:
     """Log a retry or a failover. The line names the method and not the path, which may hold ids and a choice.
 
-    It is a warning if the gateway gives no response or is left, but only once until that gateway succeeds again.
+    The line is a warning if the gateway has given no response, or if the call moves to another gateway. After one
+    warning, further lines about that gateway are at INFO until it succeeds again.
     """
     if isinstance(step, Pause) or step.after is None:
         return
@@ -210,7 +220,7 @@ def _append(content: bytearray, chunk: bytes) -> None:
 
 
 def _response(response: httpx.Response, content: bytes) -> Response:
-    """`Retry-After` has seconds or a date (RFC 9110, 10.2.3)."""
+    """Convert httpx's response. Its `Retry-After` may hold seconds or a date (RFC 9110, 10.2.3)."""
     text = response.headers.get("Retry-After", "0")
     seconds = 0.0
     with contextlib.suppress(ValueError, OverflowError):
@@ -223,7 +233,7 @@ def _response(response: httpx.Response, content: bytes) -> Response:
 
 
 def _no_response(error: Exception) -> NoResponse:
-    """The text of an error after connecting is left out: it may quote the request."""
+    """Describe a failed attempt. Only a failure to connect keeps its text: a later error may quote the request."""
     if isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
         return NoResponse(str(error) or type(error).__name__, was_sent=False)
     return NoResponse(type(error).__name__, was_sent=True)
@@ -258,7 +268,10 @@ def _loop_time_s() -> float:
 
 
 class _Transport(httpx.HTTPTransport):
-    """A blocking transport that keeps a deadline. httpx limits only each read, which dripping bytes never exceed."""
+    """A blocking transport that keeps a deadline for the whole request.
+
+    httpx limits only the time of each read. A server that sends one byte every second would never exceed that limit.
+    """
 
     _end_s = 0.0
 
@@ -379,7 +392,7 @@ class Client(_Base):
         try:
             connections.enter(gateway, turn, lane)
             if not turn.is_set():
-                if not connections.serves_this_thread(gateway):  # else the call pauses, and tries again
+                if not connections.serves_this_thread(gateway):  # otherwise the call pauses, and tries again
                     turn.wait(wait.limit_s)
                 wait.end(has_slot=turn.is_set())
             yield lambda step: wait.unsent or wait.excuse(step, self._exchange(connections, step))
@@ -434,14 +447,17 @@ def _leave_loop(
     if pid != os.getpid():
         return
     idle = connections.take_idle()
-    with contextlib.suppress(StopIteration, RuntimeError):  # the second: the loop is just ending it
+    with contextlib.suppress(StopIteration, RuntimeError):  # RuntimeError: the loop is already closing `closer`
         closer.aclose().send(None)  # it has nothing left to close, so it needs no event loop
     with contextlib.suppress(RuntimeError):  # the loop is closed
         loop.call_soon_threadsafe(lambda: loop.create_task(_close_all(idle)))
 
 
 async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T | None:
-    """The result of the work; None if it takes too long. Before Python 3.12, `wait_for` can swallow a cancellation."""
+    """Await `work`, and return its result. After `seconds`, cancel it and return None.
+
+    `asyncio.wait_for` is not used, because before Python 3.12 it can swallow a cancellation.
+    """
     task = asyncio.create_task(work)
     try:
         await asyncio.wait([task], timeout=seconds)

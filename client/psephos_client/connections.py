@@ -1,7 +1,14 @@
-"""Bounds a client's connections: how many are open, how many stay idle, and for how long.
+"""Limits a client's connections: how many are open, how many stay idle, and for how long.
 
-Nothing here does I/O. A client waits for its attempt's turn, opens a connection if none is idle, and closes those that
-are handed back to it.
+Each connection needs a file descriptor. If 1,000 concurrent calls each opened a connection and kept it, the backend's
+process might be unable to open any file afterwards. So an attempt first needs a *slot*, which is the right to use one
+connection, and waits in a queue if none is free.
+
+For example, a client with two gateways has 64 slots for each. Long polls may hold 32 of them. Long polls and votes
+together may hold 60, so that 4 remain for other calls.
+
+Nothing here does I/O. The client waits for its slot, opens a connection if none is idle, and closes the connections
+that `leave` and `take_idle` return.
 """
 
 import itertools
@@ -14,10 +21,14 @@ from psephos_client.pool import Gateway, Lane
 
 Connection = TypeVar("Connection")
 
-CONNECTIONS_MAX = 128  # to all gateways together: half of the files that a process on macOS may open
-SPARE_MAX = 4  # to each gateway, which votes and long polls leave to other calls
-IDLE_MAX = 4  # to a gateway with which no attempt is under way
-IDLE_S_MAX = 30  # a gateway closes an idle connection after 75 s
+# The most connections to all gateways together: half of the 256 files that a process on macOS may open by default.
+CONNECTIONS_MAX = 128
+# How many of each gateway's slots votes and long polls must leave to other calls. The value is a guess.
+SPARE_MAX = 4
+# How many idle connections to a gateway are kept once no attempt to it is under way. The value is a guess.
+IDLE_MAX = 4
+# An idle connection is not used after this time. That is well before a gateway closes it, by default after 75 s.
+IDLE_S_MAX = 30
 
 
 class Turn(Protocol):
@@ -75,9 +86,10 @@ class Connections(Generic[Connection]):
             self._admit(own)
 
     def serves_this_thread(self, gateway: Gateway) -> bool:
-        """Whether an attempt of the calling thread has a slot.
+        """Whether another attempt of the calling thread holds a slot of this gateway.
 
-        Greenlets have the same thread if gevent has not patched `threading`. Then one that waits would stop the others.
+        That happens with greenlets, if gevent has not patched `threading`. The caller must then not wait for a slot: it
+        would block the whole thread, and with it the greenlets that could free one.
         """
         with self._lock:
             return threading.get_ident() in [attempt.thread for attempt in self._of[gateway].active.values()]

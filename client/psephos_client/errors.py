@@ -16,9 +16,9 @@ class PsephosError(Exception):
     """
 
     def __init__(self, message: str, code: str | None = None, problem: Mapping[str, Any] | None = None) -> None:
-        super().__init__(message, code)  # task queues rebuild an error from these
+        super().__init__(message, code)  # task queues rebuild an error from its `args`
         self.code = code
-        # Backends often make the transaction id from the voter's id.
+        # The transaction id is left out: backends often make it from the voter's id, and errors end up in logs.
         self.problem = {name: value for name, value in (problem or {}).items() if name != "transaction_id"}
 
     def __str__(self) -> str:

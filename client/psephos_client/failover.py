@@ -1,4 +1,18 @@
-"""Repeats requests until each has an outcome or the call's time is over. `delivery` judges the responses."""
+"""Repeats a request, at the same gateway or at another, until it has an outcome or the call's time is over.
+
+A gateway may be dead, busy or cut off, and a response may get lost. A caller should not have to handle any of this.
+Repeating is safe because a record carries its own id: the chain counts it once, however many copies arrive. The
+exceptions are a vote that could replace a newer one, and the creation of a random key. Those stay with their gateway.
+
+This module has the loop. It waits until an attempt is due, makes the attempt, and hands the result to the request's
+`Delivery`. The rules for what a result means, and for which gateway is next, are in `delivery`. `deliver` runs the loop
+for one request, and `deliver_votes` runs it for the many votes of `submit_votes`.
+
+For example, a client has the gateways A and B, and the default timeout of 60 s. A refuses the connection, so the vote
+goes to B at once. If B is down too, the client keeps trying both. The pause before it asks the same gateway again
+begins at up to 0.1 s, and doubles with each attempt to at most 2 s. If neither gateway is back within the 60 s, the
+call raises `OutcomeUnknown`.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -9,13 +23,16 @@ from psephos_client.delivery import POLL_WAIT_S, Delivery, election_path, query,
 from psephos_client.errors import Refused
 from psephos_client.pool import GATEWAY_WAIT_S, Call, Gateway, GatewayResponse, NoResponse, Pause, Steps
 
-_UNREADABLE = (400, 413, 422)  # a single vote can cause these for its whole batch, as by text that is not Unicode
+# With these HTTP statuses, a gateway refuses a request that it cannot read. A single vote can cause that for its whole
+# batch, for example with text that is not valid Unicode.
+_UNREADABLE = (400, 413, 422)
 
 
 def deliver(call: Call, delivery: Delivery, *, reconsiders: bool = True) -> Steps[Any]:
     """Send one request until it has an outcome, and return the response's JSON. Raises Refused or OutcomeUnknown.
 
-    Unless it `reconsiders`, the response of a gateway that cannot deliver is as good as any.
+    If the response comes from a gateway that is cut off from the validators, a better gateway may be asked as well (see
+    `preference`). `reconsiders=False` turns that off, for a caller that asks the other gateways itself.
     """
     while due := (yield from _wait_for_turn(call, [delivery])):
         gateway, _ = due
@@ -33,10 +50,13 @@ def deliver(call: Call, delivery: Delivery, *, reconsiders: bool = True) -> Step
 
 
 def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]]:
-    """Send votes in batches until each has ended. Returns the last response to a whole batch, or {} if none came.
+    """Send votes in batches until each has ended. Returns the last successful response to a batch, or {} if none came.
 
-    This goes in rounds, in which each vote that is due gets one attempt. Only the start of a round looks at all votes.
-    Doing so for each batch would take quadratic time.
+    Each vote's own outcome is left in its `Delivery`.
+
+    The votes are sent in rounds. A round queues the votes that are due, those with the fewest attempts first, and gives
+    each one attempt. To make a batch, it looks only at the first 1,000 of the queue. Looking at all votes for each
+    batch would take quadratic time: 100,000 votes in 100 batches would be examined 100 times each.
     """
     last: dict[str, Any] = {}
     sizes = BatchSizes()
@@ -54,14 +74,18 @@ def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]
 def _deliver_batch(
     call: Call, gateway: Gateway, batch: list[Delivery], queue: list[Delivery], sizes: BatchSizes
 ) -> Steps[dict[str, Any]]:
-    """Give a batch its attempt, and remove it from the front of the round's `queue`. Returns a success, or else {}."""
+    """Make one attempt with a batch, and tell each vote its result. Returns a successful response, or else {}.
+
+    The batch's votes leave the round's `queue`. But if the gateway could not read a batch of several votes, they stay
+    in the queue, and are sent again in two halves.
+    """
     skipped = preference.skipped_for(call, gateway)
     result = yield from _send_batch(call, gateway, batch, sizes)
     if isinstance(result, GatewayResponse) and result.status in _UNREADABLE and not result.is_foreign and batch[1:]:
         bisect(batch)
         return {}
     is_busy = isinstance(result, GatewayResponse) and result.retry_after_s
-    _back_off(call, gateway, queue if is_busy else batch, result)
+    _back_off(call, gateway, queue if is_busy else batch, result)  # `Retry-After` also holds for the unsent votes
     sent = set(batch)
     queue[:BATCH_VOTES_MAX] = [vote for vote in queue[:BATCH_VOTES_MAX] if vote not in sent]
     success = result.document if isinstance(result, GatewayResponse) and result.status < 300 else {}
@@ -75,7 +99,7 @@ def _deliver_batch(
 def _send_batch(
     call: Call, gateway: Gateway, batch: list[Delivery], sizes: BatchSizes
 ) -> Steps[GatewayResponse | NoResponse]:
-    """Make one attempt, and let `sizes` learn from its time."""
+    """Send a batch once, and adjust `sizes` to the time that it took, or to the lack of a response."""
     wait_s = POLL_WAIT_S if all(vote.acknowledged_by is gateway for vote in batch) else GATEWAY_WAIT_S
     request = batch_request([vote.request.body for vote in batch], wait_s, sizes.expected_s(batch))
     result = yield from call.attempt(gateway, request, next((vote.setback for vote in batch if vote.setback), None))
@@ -83,12 +107,13 @@ def _send_batch(
         outcomes = zip(batch, result.document["results"], strict=True)
         taken = [vote for vote, outcome in outcomes if outcome["status"] not in ("rejected", "not_taken")]
         sizes.note_response(taken, result.took_s)
-    elif result.was_sent if isinstance(result, NoResponse) else result.is_foreign:  # a proxy may time out, too
+    elif result.was_sent if isinstance(result, NoResponse) else result.is_foreign:  # a proxy's error may be a timeout
         sizes.note_no_response(batch)
     return result
 
 
 def _back_off(call: Call, gateway: Gateway, sent: Sequence[Delivery], result: GatewayResponse | NoResponse) -> None:
+    """Set when these deliveries may next go to this gateway: after its `Retry-After`, plus a growing pause."""
     asked_s = result.retry_after_s if isinstance(result, GatewayResponse) else 0
     at_s = call.pool.clock() + asked_s + call.backoff_s(sent[0].attempts)
     for delivery in sent:
@@ -96,7 +121,12 @@ def _back_off(call: Call, gateway: Gateway, sent: Sequence[Delivery], result: Ga
 
 
 def _wait_for_turn(call: Call, deliveries: Sequence[Delivery]) -> Steps[tuple[Gateway, list[Delivery]] | None]:
-    """Wait until some are due, and return them with their gateway. Returns None once all have ended."""
+    """Wait until the next attempt is due. Returns its gateway, and the deliveries that are due there.
+
+    Returns None once all deliveries have ended. If no further attempt can begin before the call's deadline, this ends
+    the open deliveries with `Delivery.give_up`. A vote is held back until the same voter's earlier vote (`after`) has a
+    response or is refused.
+    """
     waiting = [delivery for delivery in deliveries if delivery.is_open]
     ready = [
         delivery
@@ -121,9 +151,11 @@ def _wait_for_turn(call: Call, deliveries: Sequence[Delivery]) -> Steps[tuple[Ga
 
 
 def _release_stranded(call: Call, deliveries: Sequence[Delivery]) -> Steps[None]:
-    """Let votes that are pending at a dead gateway go to another, if a second copy cannot replace a newer vote.
+    """Let votes that are pending at a dead gateway go to another gateway, where that is safe.
 
-    It cannot in an election without `revote`; nor once the chain has the vote's id, since it then ignores each repeat.
+    The danger is an election with `revote`, in which a late copy of a vote could replace the voter's newer vote. So
+    this asks the other gateways, and releases a vote in two cases: its election has no `revote`; or the chain already
+    has the vote, and will therefore ignore any copy. Otherwise the vote keeps waiting for its gateway.
     """
     stranded: dict[str, list[tuple[Delivery, str]]] = {}
     for delivery in deliveries:

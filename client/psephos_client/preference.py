@@ -1,16 +1,18 @@
-"""Leads requests away from a gateway that answers, but cannot deliver.
+"""Leads requests away from a gateway that answers, but cannot deliver records to the validators.
 
-A gateway that is cut off from the validators never fails: it journals each record and says `pending`, and it answers
-reads from its last proven state. So failover alone would stay with it, while a healthy gateway stands idle.
+A gateway that is cut off from the validators still answers. It stores each record in its journal and says `pending`,
+and it answers reads from the last state that it has verified. So failover alone would stay with it, while a healthy
+gateway stands idle.
 
-The `level` and `stale` of each response give a gateway its `Ability`. Requests prefer the ablest gateway. If a less
-able one has answered anyway, `reconsider` decides whether that response is enough. When no gateway is abler, as without
-a quorum, nothing changes. A gateway that is avoided gets no requests, so `/ready` tells when it has recovered.
+The fields `level` and `stale` of its responses give each gateway an `Ability`, and requests prefer the ablest gateway.
+If a less able one has answered anyway, `reconsider` decides whether that response is enough. If no gateway is abler, as
+when the whole network lacks a quorum, nothing changes. A gateway that is avoided gets no requests that would show its
+recovery, so calls ask its `/ready` about every 5 s.
 
-Preference must never reverse a voter's votes. Suppose that an election has `revote`, vote A is pending at the first
-gateway, and the voter's newer vote B is confirmed at the second. The first gateway knows a repeat of A for what it is.
-The second would take it for a new vote, which replaces B. So a vote follows the preference only once its election is
-known not to have `revote` (`Delivery.follows_preference`).
+The preference must never reverse a voter's votes. Suppose that an election has `revote`, vote A is pending at the first
+gateway, and the voter's newer vote B is confirmed at the second. The first gateway would recognise a repeat of A. The
+second would take it for a new vote, which replaces B. So a vote follows the preference only once its election is known
+not to have `revote` (`Delivery.follows_preference`).
 """
 
 from collections.abc import Sequence
@@ -21,7 +23,7 @@ from psephos_client.pool import Ability, Call, Gateway, Steps
 
 
 def refresh_abilities(call: Call) -> Steps[None]:
-    """While some gateway is impaired, keep the knowledge of all up to date. Otherwise this sends nothing."""
+    """If some gateway may be unable to deliver, update the ability of all that are up. Otherwise send nothing."""
     gateways = call.others(None)
     if len(gateways) > 1 and any(gateway.ability < Ability.DELIVERS for gateway in gateways):
         for gateway in gateways:
@@ -35,11 +37,15 @@ def skipped_for(call: Call, chosen: Gateway) -> list[Gateway]:
 
 
 def reconsider(call: Call, gateway: Gateway, answered: Sequence[Delivery]) -> Steps[None]:
-    """Ask an abler gateway, if there is one, wherever this gateway's response may be due to its being cut off."""
+    """Send requests on to an abler gateway, if there is one, where this gateway's response is doubtful.
+
+    A response is doubtful if a gateway that is cut off would give it: `pending`, a `stale` result, or a refusal such as
+    `unknown-election`. Before a vote is moved, its election is looked up to see whether it has `revote`.
+    """
     doubtful = [delivery for delivery in answered if delivery.is_doubtful]
     if not doubtful or not call.others(gateway):
         return
-    yield from call.check_ability(gateway)  # anchors and refusals come without a level
+    yield from call.check_ability(gateway)  # responses to anchors, and refusals, have no `level`
     yield from refresh_abilities(call)
     abler = [other for other in call.others(gateway) if other.ability > gateway.ability]
     if not abler:

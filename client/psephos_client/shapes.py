@@ -1,6 +1,8 @@
 """Tells a gateway's response from other JSON, such as a proxy's `200 {"message": "ok"}`.
 
-A shape asks for what the client reads, and for a field that marks the response.
+If the client took such a response for a success, it would report a vote as accepted that no gateway has seen. So each
+request names a *shape*: one of the functions below, which returns whether the JSON looks like the expected response. A
+shape checks only the fields that the client reads, and a field that is typical of that response.
 """
 
 from collections.abc import Callable
@@ -8,7 +10,7 @@ from typing import Any
 
 Shape = Callable[[Any], bool]
 
-# The client looks into these fields wherever they appear.
+# The client reads these fields in any response that has them, so their types are always checked.
 _TYPES = {"code": str, "standing": dict, "tracker": str | None}
 
 
@@ -71,7 +73,11 @@ def election(document: Any) -> bool:
 
 
 def recount(document: Any) -> bool:
-    """The state of a recount. Behind a gateway's URL, a `progress_url` that is no path could name another host."""
+    """The state of a recount.
+
+    The client appends `progress_url` to the gateway's URL, so it must be a path. Text like "@host/x" would lead the
+    next request, with the API key, to another host.
+    """
     if not _says(document, ("running", "complete", "failed"), "progress_url"):
         return False
     path = document["progress_url"]

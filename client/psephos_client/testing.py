@@ -22,7 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any, TypeVar
 
-READY_TIMEOUT_S = 100
+READY_TIMEOUT_S = 100  # how long a network may take to start: a guess, below the 120 s that a command may take
 
 SomeNetwork = TypeVar("SomeNetwork", bound="Network")  # Python 3.10 lacks `Self`
 
@@ -56,7 +56,11 @@ def _isolated_environment() -> dict[str, str]:
 
 
 def _let_go(lifeline: IO[bytes]) -> None:
-    """Keep a forked child, which may outlive its test, from holding the lifeline. Its number stays valid."""
+    """Close a forked child's copy of the lifeline, the pipe whose closing stops the network (see `Network.up`).
+
+    The child may outlive its test, and would then keep the network running. The descriptor is pointed at /dev/null, so
+    that its number stays valid.
+    """
     if not lifeline.closed:
         with open(os.devnull, "wb") as nothing:
             os.dup2(nothing.fileno(), lifeline.fileno(), inheritable=False)
@@ -200,8 +204,9 @@ class Network:
 
     def up(self, *options: str) -> None:
         """Start or resume the network. Outside a `with` block, call `destroy` at the end."""
-        # If this process is killed, the lifeline closes. Commands that start processes hold it too, so that the guard
-        # waits until they have started their last.
+        # The network must stop even if this process is killed. So a guard process waits at a pipe, the lifeline, and
+        # stops the network when the pipe closes. Commands that start processes hold the pipe open too, so that the
+        # guard does not act before they have started their last process.
         if not self._lifeline:
             self._lifeline = (self._start_guard(),)
         self.psephos(*self.up_arguments, "--detach", *options)

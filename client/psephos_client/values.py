@@ -10,9 +10,10 @@ from uuid import UUID
 
 
 def _native(value: Any) -> Any:
-    """A number or an array of numpy as Python's own; any other value as it is.
+    """Convert a number or an array of numpy to Python's own type. Any other value is returned as it is.
 
-    A series of pandas stays as it is, since it may map options to marks, like {"Ada": 0, "Bo": 1}.
+    A series of pandas is not converted. It may map options to marks, like {"Ada": 0, "Bo": 1}, and a list would lose
+    the options' names.
     """
     is_array = hasattr(value, "__array__") and hasattr(value, "tolist") and not hasattr(value, "keys")
     return value.tolist() if is_array else value
@@ -80,7 +81,7 @@ def id_text(name: str, id_: object) -> str:
     if isinstance(value, UUID):
         return str(value)
     if isinstance(value, str):
-        return str.__str__(value)  # of an enum's member, this is the value and not the name
+        return str.__str__(value)  # for a member of an enum, `str()` could give its name instead of its value
     if (isinstance(value, int) and not isinstance(value, bool)) or (isinstance(value, float) and value.is_integer()):
         return str(int(value))
     raise TypeError(f"{name}: {type(id_).__name__}, expected a str, a whole number or a UUID")
