@@ -81,7 +81,6 @@ class SimNetwork:
         self.delays: list[tuple[set[int], int]] = []  # machines, and the µs added once to each link of any of them
         self.throttles: list[Throttle] = []
         self.is_lost: Callable[[bytes, bytes, bytes], bool] | None = None  # (sender, receiver, payload) → is lost
-        self.delivered_count = 0
 
     # -- processes -----------------------------------------------------------------------------------------------
 
@@ -349,7 +348,6 @@ class SimNetwork:
         elif not side.is_open:
             side.early.append(frame)
         else:
-            self.delivered_count += 1
             side.process.hear(frame)
 
 
