@@ -118,8 +118,10 @@ def test_a_guard_with_a_lost_block_does_not_start(tmp_path: Path) -> None:
         file.state.note_signed([Statement(MessageKind.COMMIT, 1, 0, lost.hash)], Prepared(0, lost, ()))
         file.append(file.state.flush())
     declare(config.genesis, height=0, timestamp=100)
-    with pytest.raises(OperatorError, match=r"Move the guard away, and run `psephos guard resume .* --above 0 --yes`"):
-        Service(config)
+    advice = r"Move the guard away, and run `psephos guard resume .* --above 0 --yes`"
+    for _ in range(2):  # if the first start left the guard or the database locked, the second would say that instead
+        with pytest.raises(OperatorError, match=advice):
+            Service(config)
 
 
 @pytest.mark.slow

@@ -28,7 +28,7 @@ from chain.finality import (
     unpack_certificate,
     verify_certificate,
 )
-from node.consensus.codec import decode_message, encode_message
+from node.consensus.codec import STATEMENTS_MAX, decode_message, encode_message
 from node.consensus.evidence import Evidence, pack_evidence, unpack_evidence
 from node.consensus.messages import InvalidMessage, Message, SignedStatement, Unsigned, authenticate
 from tests.support.node.engines import RECOVER, Signers, assert_proves_equivocation, make_domain
@@ -90,6 +90,32 @@ def test_a_wrong_field_is_refused(signers: Signers, field: int, value: object) -
     packed: list[Any] = msgpack.unpackb(encode_message(signers.say(0, MessageKind.PREPARE, 0, bytes(32))))
     packed[0][field] = value
     with pytest.raises(InvalidMessage):
+        decode_message(msgpack.packb(packed))
+
+
+HASH, SIGNATURE = bytes(32), bytes(65)
+PREPARE = [int(MessageKind.PREPARE), 1, 0, HASH, 0, SIGNATURE]
+ROUND_CHANGE = int(MessageKind.ROUND_CHANGE)
+
+
+@pytest.mark.parametrize(
+    ("packed", "reason"),
+    [
+        ([PREPARE, None, []], "a consensus message must be"),
+        ([None, None, [], []], "a signed statement must be"),
+        ([PREPARE[:5], None, [], []], "a signed statement must be"),
+        ([[ROUND_CHANGE, 1, 1, None, 0, SIGNATURE], None, [], []], "block hash must be bytes"),
+        ([[ROUND_CHANGE, 1, 1, HASH, True, SIGNATURE], None, [], []], "prepared round an integer"),
+        ([[ROUND_CHANGE, 1, 0, b"", 0, SIGNATURE], None, [], []], "must not lead to round 0"),
+        ([[ROUND_CHANGE, 1, 2, HASH, 3, SIGNATURE], None, [], []], "must name an earlier prepared round"),
+        ([[ROUND_CHANGE, 1, 2, HASH, 0, SIGNATURE], None, [], []], "must name an earlier prepared round"),
+        ([[ROUND_CHANGE, 1, 2, b"", 1, SIGNATURE], None, [], []], "must name an earlier prepared round"),
+        ([PREPARE, None, None, []], "a justification must be a list"),
+        ([PREPARE, None, [], [PREPARE] * (STATEMENTS_MAX + 1)], f"at most {STATEMENTS_MAX} statements"),
+    ],
+)
+def test_a_malformed_message_is_refused_with_its_reason(packed: list[object], reason: str) -> None:
+    with pytest.raises(InvalidMessage, match=reason):
         decode_message(msgpack.packb(packed))
 
 

@@ -1,5 +1,6 @@
 """Tests the sign guard's rules, the replay of damaged files, and how the engine handles a lost or outdated guard."""
 
+import zlib
 from collections.abc import Iterator
 
 import pytest
@@ -155,6 +156,13 @@ def test_record_forged_inside_a_transaction_cannot_make_a_torn_tail_look_corrupt
     # If a file's mark were public, a transaction could forge a record in it.
     with pytest.raises(GuardCorrupt, match="a torn write cannot explain it"):
         replay(torn_with(forged, b"PSG1")[1], SIGNERS.domain, ME)
+
+
+@pytest.mark.parametrize("payload", [b"\xc1", b"\x90"], ids=["no msgpack", "an empty list"])
+def test_bytes_that_only_have_a_records_header_do_not_make_a_torn_tail_look_corrupt(payload: bytes) -> None:
+    header = MARK + len(payload).to_bytes(4, "big") + zlib.crc32(payload).to_bytes(4, "big")
+    image, torn = torn_with(header + payload, MARK)
+    assert replay(torn, SIGNERS.domain, ME)[1] == len(image)
 
 
 def test_damage_in_the_middle_is_found_by_the_files_own_mark() -> None:

@@ -38,6 +38,20 @@ async def test_outsiders_are_refused_and_dropped_only_while_space_is_short(monke
     assert await node.submit([transfer.raw]) == [transfer.hash]
 
 
+@pytest.mark.parametrize(("reserve_bytes", "conditions"), [(1, []), (1 << 62, ["disk-low"])])
+async def test_the_last_figure_stands_while_the_free_space_cannot_be_measured(
+    tmp_path: Path, reserve_bytes: int, conditions: list[str]
+) -> None:
+    node = LoneNode()
+    folder = tmp_path / "chain"
+    folder.mkdir()
+    reserve = DiskReserve(folder, reserve_bytes, node.mempool, node.chain.state)
+    await reserve.measure()
+    folder.rmdir()
+    await reserve.measure()
+    assert [condition.code for condition in reserve.conditions()] == conditions
+
+
 def test_a_registrar_may_only_call_its_own_election() -> None:
     node = LoneNode()
     node.include(node.create_election(1, registrars=(ALICE.address,)), node.create_election(2))

@@ -292,3 +292,16 @@ async def test_damaged_peers_file_is_ignored_and_rewritten(peer_group: PeerGroup
     await until(lambda: third.address in second.connected_to())
     await until(lambda: third.network.endpoint.encode() in path.read_bytes())
     assert first.events == []
+
+
+async def test_a_peers_file_that_cannot_be_written_is_written_at_the_next_change(
+    peer_group: PeerGroup, caplog: pytest.LogCaptureFixture
+) -> None:
+    first = await peer_group.start(1)
+    path = peer_group.folder / "peers-1.json"
+    path.mkdir()
+    second = await peer_group.start(2, knows=[(first.address, first.network.endpoint)])
+    await until(lambda: f"cannot write {path}" in caplog.text)
+    path.rmdir()
+    await peer_group.start(3, knows=[(first.address, first.network.endpoint)])
+    await until(lambda: path.exists() and second.network.endpoint in path.read_text())

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import gc
 import logging
 import socket
@@ -20,6 +21,8 @@ from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind
 from node.p2p.network import PeerNetwork
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import LocalError
+from serving.process.tasks import supervise
+from tests.support.harness.failures import fail_once
 from tests.support.node.peers import (
     DEADLINE_S,
     DOMAIN,
@@ -380,6 +383,36 @@ async def test_non_members_cannot_use_up_the_handshakes_permanently(peer_group: 
     first.network._listener._policy = replace(QUICK, handshakes_max=3)  # the member's handshake may take longer
     second = await peer_group.start(2, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.connected_to() == {second.address})
+
+
+@pytest.mark.parametrize(
+    ("error", "warnings"),
+    [(BlockingIOError(), 0), (InterruptedError(), 0), (OSError(errno.EMFILE, "Too many open files"), 1)],
+)
+async def test_the_listener_accepts_again_after_a_failure(
+    peer_group: PeerGroup,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    error: OSError,
+    warnings: int,
+) -> None:
+    fail_once(monkeypatch, "socket.socket.accept", error)
+    await pair(peer_group)
+    logged = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+    assert logged == [f"refused 1 connection(s); latest reason: cannot accept a connection: {error}"] * warnings
+
+
+async def test_a_bug_in_one_handshake_does_not_end_the_node(
+    peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def connect_with_a_bug(_factory: object, accepted: socket.socket, **_: object) -> None:
+        monkeypatch.undo()
+        accepted.close()
+        raise RuntimeError("a bug")
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "connect_accepted_socket", connect_with_a_bug)
+    await supervise(pair(peer_group))
+    assert "internal error while accepting a connection" in caplog.messages
 
 
 async def test_one_member_cannot_hold_many_connections_without_a_hello(peer_group: PeerGroup) -> None:

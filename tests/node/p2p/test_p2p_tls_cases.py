@@ -1,4 +1,4 @@
-"""Ten kinds of connections that must be refused, over real sockets; none of their messages reaches a handler."""
+"""Eleven kinds of connections that must be refused, over real sockets; none of their messages reaches a handler."""
 
 import asyncio
 import ssl
@@ -200,6 +200,20 @@ async def test_10_peer_without_a_common_version_is_refused(peer_group: PeerGroup
     assert said[4:5] in (b"", bytes((FrameKind.HELLO,)))  # the server's hello, or nothing if it closed first
     assert server.events == []
     assert server.network.peers() == []
+
+
+async def test_11_claim_with_an_invalid_signature_is_refused(
+    peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No address at all can be recovered from a signature of zeros."""
+    server = await peer_group.start(SERVER)
+    session_key = Ed25519PrivateKey.generate()
+    with monkeypatch.context() as patch:
+        patch.setattr("chain.signing.SigningKey.sign", lambda *_: bytes(65))
+        leaf = good_leaf(session_key)
+    with pytest.raises(identity.InvalidIdentity, match="invalid signature"):
+        identity.read_leaf(leaf, DOMAIN)
+    await assert_refused(server, leaf_context(leaf, session_key))
 
 
 async def test_messages_are_ignored_unless_a_hello_comes_first(peer_group: PeerGroup) -> None:

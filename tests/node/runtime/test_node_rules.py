@@ -113,6 +113,22 @@ async def test_a_validator_that_is_too_old_stops_at_the_height_and_says_why() ->
     net.check()
 
 
+async def test_a_node_that_is_too_old_catches_up_to_the_height_and_blames_no_peer() -> None:
+    net = network(3)
+    net.start()
+    old = net.nodes[KEYS[3].address]
+    old.stop()
+    height = 40
+    await decide(net, Upgrade(2, height))
+    assert await net.run(net.all_reach(height + 2), within_ms=60_000)
+    old.start()
+    make_old(old)
+    with pytest.raises(UnknownRules, match=r"uses version 2 of the rules.*run a newer psephos"):
+        await net.run(net.all_reach(height + 2))
+    assert old.height == height - 1, "it has stored all blocks that it can execute"
+    assert net.drops == []
+
+
 def test_upgrade_decision_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     news, known, unknown = RulesLogger(rules(1)), Upgrade(2, 100), Upgrade(99, 200)

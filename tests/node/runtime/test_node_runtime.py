@@ -24,7 +24,7 @@ from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind, payload_bytes_max
-from node.runtime.inbox import Woken
+from node.runtime.inbox import Inbox, Woken
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
@@ -78,6 +78,7 @@ class Node:
     def __init__(self, database: LevelDB, genesis: Genesis) -> None:
         self.ledger = Ledger(database, genesis)
         self.peers = Peers()
+        self.inbox = Inbox()
         self.now_ms = 0
         self.final: list[Block] = []
         self.runtime = Runtime(
@@ -92,6 +93,7 @@ class Node:
             wall_clock_s=lambda: genesis.timestamp,
             clock_drift_max_s=5,
             recover_senders=_recover,
+            next_statement=self.inbox.take_statement,
             wake=lambda: None,
             listener=self,
         )
@@ -153,6 +155,15 @@ def _sized(nonce: int, bytes_max: int) -> Transaction:
 @pytest.fixture
 def node(open_database: Callable[[], LevelDB], genesis: Genesis) -> Node:
     return Node(open_database(), genesis)
+
+
+async def test_a_malformed_statement_in_the_queue_drops_its_own_sender(node: Node) -> None:
+    """Queued statements are handled together with the one that has just arrived, which may be another peer's."""
+    statement = Statement(StatementKind.PREPARE, 1, 0, bytes(32))
+    signature = VALIDATOR_KEYS[1].sign(statement.digest(node.ledger.domain))
+    node.inbox.put(FrameReceived(OTHER, FrameKind.CONSENSUS, b"nonsense"))
+    await node.receive(FrameKind.CONSENSUS, encode_message(Message(SignedStatement(statement, signature))), PEER)
+    assert node.peers.dropped == [OTHER]
 
 
 async def test_known_block_is_finalised_with_its_own_body_despite_a_forged_one(node: Node) -> None:

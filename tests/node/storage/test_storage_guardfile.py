@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import zlib
 from pathlib import Path
 
 import pytest
@@ -10,9 +11,9 @@ from hypothesis import strategies as st
 
 from chain.domain import Domain
 from chain.finality import MessageKind, Statement
-from node.consensus.guard import replay
+from node.consensus.guard import MAGIC, replay
 from node.storage import guardfile
-from node.storage.guardfile import GuardError, GuardFile, create
+from node.storage.guardfile import GuardError, GuardFile, check_guard_format, create
 
 DOMAIN = Domain(7770, b"\x07" * 32)
 ADDRESS = b"\x01" * 20
@@ -31,6 +32,14 @@ def path(tmp_path: Path) -> Path:
 def sign(guard: GuardFile, height: int) -> None:
     guard.state.note_signed((prepare(height),))
     guard.append(guard.state.flush())
+
+
+@pytest.mark.parametrize("payload", [b"\xc1", b"\x90"], ids=["no msgpack", "an empty list"])
+def test_an_unreadable_first_record_is_reported_as_damage_and_not_as_another_format(path: Path, payload: bytes) -> None:
+    path.write_bytes(MAGIC + len(payload).to_bytes(4, "big") + zlib.crc32(payload).to_bytes(4, "big") + payload)
+    check_guard_format(path)
+    with pytest.raises(GuardError, match=r"record at byte 0: .*move it away"):
+        GuardFile(path, DOMAIN, ADDRESS)
 
 
 def test_appended_records_survive_reopening(path: Path) -> None:

@@ -89,12 +89,16 @@ class Trustees:
         done = []
         while duties := [(each, duty) for each in present or VALIDATORS if (duty := self.duty(each))]:
             address, duty = duties[0]
-            write_trustee_secrets(self.path(address), duty.kept)
+            self.carry_out(address, duty)
             done.append(duty.description)
-            if duty.to:
-                (receipt,) = self.chain.take([self.chain.sign(TRUSTED[address], duty.to, duty.data, gas_limit=10**8)])
-                assert receipt.succeeded, duty.description
         return done
+
+    def carry_out(self, address: bytes, duty: Duty) -> None:
+        """Store the duty's secrets, and put its transaction into a block."""
+        write_trustee_secrets(self.path(address), duty.kept)
+        if duty.to:
+            (receipt,) = self.chain.take([self.chain.sign(TRUSTED[address], duty.to, duty.data, gas_limit=10**8)])
+            assert receipt.succeeded, duty.description
 
     def kept(self, address: bytes) -> TrusteeSecrets:
         return read_trustee_secrets(self.path(address))

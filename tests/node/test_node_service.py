@@ -1,0 +1,108 @@
+"""A running node survives peers that flood it or send nonsense, and one that cannot start says why."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+from node.config import load_config
+from node.p2p import payloads
+from node.p2p.kinds import FrameKind
+from node.runtime.inbox import BULK_MAX, InboxEvent
+from node.service import Service
+from serving.process.tasks import cancel_and_wait, supervise
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.ports import free_ports
+from tests.support.node.peers import DEADLINE_S, Node, PeerGroup, key_of, until
+
+NO_TRANSACTIONS = payloads.pack_transactions([])
+ONE_HASH = payloads.pack_hashes([bytes(32)])
+
+
+@pytest.fixture
+def config_path(tmp_path: Path) -> Path:
+    """The configuration of a network's only validator, on free ports."""
+    port = free_ports()
+    ports = f"--rpc-port={port}", f"--p2p-port={port + 8}", f"--bootnode-port={port + 15}"
+    in_process(None, "init", "--validators=1", f"--data-dir={tmp_path / 'data'}", *ports)
+    return tmp_path / "data" / "validator-1" / "node.toml"
+
+
+@pytest.fixture
+async def service(config_path: Path) -> AsyncIterator[Service]:
+    """That validator, running. As in its own process, a failure of any of its tasks ends it, and fails the test."""
+    config = load_config(config_path)
+    p2p = config.p2p.model_copy(update={"observers": [f"0x{key_of(1).address.hex()}"]})
+    service = Service(config.model_copy(update={"p2p": p2p}))
+    running = asyncio.create_task(supervise(service.run()))
+    await until(config.rpc.operators.url_file.exists)
+    yield service
+    if running.done():
+        running.result()
+    await cancel_and_wait(running)
+
+
+@pytest.fixture
+async def peer(service: Service, tmp_path: Path) -> AsyncIterator[Node]:
+    """An observer that is connected to the validator, and sends only what the test tells it to."""
+    group = PeerGroup(tmp_path)
+    group.members = {service.address}
+    peer = await group.start(1, domain=service.chain.domain, knows=[(service.address, service._network.endpoint)])
+    await until(lambda: peer.connected_to() and service.peers())
+    yield peer
+    await group.stop(peer)
+
+
+async def test_a_peer_that_sends_malformed_transactions_is_dropped(service: Service, peer: Node) -> None:
+    assert peer.network.send(service.address, FrameKind.TRANSACTIONS, b"nonsense")
+    await until(peer.lost)
+    await until(lambda: peer.sessions_opened() == 2)  # the validator still runs, so the peer can connect again
+
+
+@pytest.mark.parametrize("is_behind_transactions", [False, True])
+async def test_a_message_for_a_full_inbox_is_dropped_and_its_sender_is_not(
+    service: Service, peer: Node, monkeypatch: pytest.MonkeyPatch, is_behind_transactions: bool
+) -> None:
+    """An announcement that follows transactions first waits in their queue, so it meets the full inbox later."""
+    handle = service._runtime.handle
+    is_busy = asyncio.Event()
+    may_go_on = asyncio.Event()
+
+    async def handle_late(event: InboxEvent) -> None:
+        is_busy.set()
+        await may_go_on.wait()
+        await handle(event)
+
+    monkeypatch.setattr(service._runtime, "handle", handle_late)
+    service._inbox.wake()
+    await until(is_busy.is_set)
+    for _ in range(BULK_MAX):
+        assert peer.network.send(service.address, FrameKind.TRANSACTION_HASHES, ONE_HASH)
+    if is_behind_transactions:
+        assert peer.network.send(service.address, FrameKind.TRANSACTIONS, NO_TRANSACTIONS)
+    assert peer.network.send(service.address, FrameKind.TRANSACTION_HASHES, ONE_HASH)
+    await until(lambda: service._metrics.inbox_dropped == 1)
+
+    may_go_on.set()
+    await until(lambda: (FrameKind.GET_TRANSACTIONS, ONE_HASH) in peer.received())
+    assert peer.lost() == []
+
+
+@pytest.mark.usefixtures("service")
+async def test_a_poll_for_a_block_that_does_not_come_returns_no_blocks(config_path: Path) -> None:
+    poll = {"jsonrpc": "2.0", "id": 1, "method": "poa_getBlocks", "params": [1_000, 1, 10]}
+    async with httpx.AsyncClient(timeout=DEADLINE_S, trust_env=False) as client:
+        response = await client.post(f"http://{load_config(config_path).rpc.bind}", json=poll)
+    assert response.json()["result"] == []
+
+
+def test_a_node_that_cannot_start_says_why_without_a_traceback(config_path: Path) -> None:
+    data = load_config(config_path).data
+    data.symlink_to(data)  # a loop, so that opening the folder raises OSError
+    absent = config_path.with_name("absent.toml")
+    for given, at_fault in ((config_path, data), (absent, absent)):
+        (line,) = in_process(None, "node", "--config", str(given), code=1).splitlines()
+        assert line.startswith("psephos node: ")
+        assert str(at_fault) in line
