@@ -119,9 +119,11 @@ def test_a_guard_with_a_lost_block_does_not_start(tmp_path: Path) -> None:
         file.append(file.state.flush())
     declare(config.genesis, height=0, timestamp=100)
     advice = r"Move the guard away, and run `psephos guard resume .* --above 0 --yes`"
-    for _ in range(2):  # if the first start left the guard or the database locked, the second would say that instead
-        with pytest.raises(OperatorError, match=advice):
-            Service(config)
+    with pytest.raises(OperatorError, match=advice) as first:  # `first` keeps the garbage collector from closing files
+        Service(config)
+    with pytest.raises(OperatorError) as second:
+        Service(config)
+    assert str(second.value) == str(first.value), "the first start has left neither guard nor database locked"
 
 
 @pytest.mark.slow
