@@ -3,7 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz reference docs docs-serve sbom compose clean environment environment-dev
+.PHONY: bench-targets bench-peers help up down status check test test-all coverage test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz reference docs docs-serve sbom compose clean environment environment-dev
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -15,6 +15,7 @@ help:
 	@echo "make check    formatting, ruff, mypy --strict, import-linter, bandit, architecture tests"
 	@echo "make test     the quick tests of every package, and the README on a real network: a few minutes"
 	@echo "make test-all the whole test suite, from fixed seeds"
+	@echo "make coverage the tests of 'make test', then a table of the statements that ran, and an HTML report (quickest on Python 3.14)"
 	@echo "make test-clients  ethers, viem, cast and @ethereumjs against a running network (needs Node.js 20)"
 	@echo "make test-wheels   client and server as wheels in empty environments, and examples/ under faults"
 	@echo "make test-pages    the web pages in a real browser (needs chromium)"
@@ -68,6 +69,15 @@ test: environment-dev
 
 test-all: environment-dev
 	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal $(TESTS)
+
+# A failed test does not stop the report. The settings are in pyproject.toml.
+coverage: export COVERAGE_FILE = $(CURDIR)/build/coverage/data
+coverage: environment-dev
+	rm -rf build/coverage
+	-PYTHONHASHSEED=0 .venv/bin/coverage run -m pytest -n 2 --dist worksteal --quick $(TESTS)
+	.venv/bin/coverage combine --quiet
+	.venv/bin/coverage html --directory build/coverage/html
+	@.venv/bin/python scripts/coverage_table.py
 
 test-clients: environment-dev
 	.venv/bin/python -m tests.clients.run $(if $(SHORT),--short)
