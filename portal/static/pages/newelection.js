@@ -107,7 +107,7 @@ const lacksTrustees = () => field('secret').checked && trustees?.needed === 0
 /** Who can read a vote, as slips and ballots will say it. */
 function readers() {
   if (field('sealed').checked) return 'Only your own service can read a vote.'
-  if (field('secret').checked && !trustees?.needed) return 'Only the network’s trustees together could read a vote.'
+  if (field('secret').checked && !trustees?.needed) return 'The network’s trustees together could read a vote.'
   return reader()(...whoCanRead(field('secret').checked ? trustees : null))
 }
 
