@@ -21,14 +21,11 @@ import httpx
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
-from chain.contracts import trustees
 from chain.secret.ballot import derive_credential
 from chain.secret.codes import write_code
 from chain.secret.group import multiply_base, point_text
-from chain.transaction import sign_transaction
 from cluster.network import require
 from light.checking.records import election_call
-from serving.disk.keyfiles import load_key
 from serving.version import VERSION
 from tests.e2e import client_tour
 from tests.support.cluster.kept_network import CHOOSE, TREES, done
@@ -588,64 +585,3 @@ def test_an_earlier_loss_gets_its_recovery_point_after_the_upgrade(cluster: Clus
     result = api.final()
     assert (result["total"], result["verified"]) == (7, True)
     wait("the gateway has no concern", lambda: api.get("/ready").json()["concerns"] == [])
-
-
-def send_malformed_certificate(cluster: Cluster) -> str:
-    """Let validator 4, a trustee, send what ends a node of 2.3.0. Returns the transaction's hash."""
-    key = load_key(cluster.data_dir / "validator-4" / "node.key", None)
-    certificate = json.dumps({"message": json.dumps({"context": "\ud800"})}, separators=(",", ":")).encode()
-    data = trustees.ABI.encode_call("commit", 1, certificate, bytes(32))
-    signed = sign_transaction(key, chain_id=7770, nonce=0, to=trustees.ABI.address, gas_limit=10**8, data=data)
-    with suppress(httpx.TransportError):  # the node may end before it answers
-        cluster.call(1, "eth_sendRawTransaction", "0x" + signed.raw.hex())
-    return "0x" + signed.hash.hex()
-
-
-def test_a_network_that_a_certificate_has_stopped_goes_on(tmp_path: Path, request: pytest.FixtureRequest) -> None:
-    """Follows "If the certificate has stopped your network" in docs/guides/upgrades.md."""
-    old = install_last_release()
-    cluster = Cluster(tmp_path / "data", validators=4)
-    request.addfinalizer(cluster.destroy)
-    data = cluster.data_dir
-    api = Organiser(cluster, LOAD)
-    old.run("init", *cluster.up_arguments[1:], "--dev")
-    with closing(Services(data / "logs")) as services:
-
-        def has_crashed(name: str) -> bool:
-            has_ended = services.running[name].poll() is not None
-            return has_ended and "UnicodeEncodeError" in (data / "logs" / f"{name}.log").read_text()
-
-        for name in ("bootnode", "gateway", *VALIDATORS, "validator-4"):
-            kind = "node" if name.startswith("validator") else name
-            services.lines[name] = "-m", "psephos", kind, "--config", data / name / f"{kind}.toml"
-        for name in ("bootnode", "gateway", *VALIDATORS):  # without the fourth trustee, the ceremony stays open
-            services.start(name, old)
-        wait("the gateway is ready", lambda: api.get("/ready?max_level=2").is_success)
-        done(api.post("/api/elections", election_id=api.id, **CHOOSE), 201)
-        confirm(api, "ada")
-        receipt = save_receipt(api, "ada", tmp_path / "ada.json")
-        send_malformed_certificate(cluster)
-        wait("the quorum is lost", lambda: any(map(has_crashed, VALIDATORS)))
-        vote = {"election_id": api.id, "voter_id": "bo", "choice": 1}
-        done(cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=vote, headers={"prefer": "wait=0"}), 202)
-
-        say("all nodes are stopped, and upgraded together; the trustee then tries again")
-        for name in VALIDATORS:
-            services.running[name].terminate()
-            services.running[name].wait(WITHIN_S)
-        for name in VALIDATORS:
-            services.start(name, CHECKOUT)
-        wait("the pending vote counts", lambda: api.results().get("total") == 2)
-        outcome = partial(cluster.call, 1, "eth_getTransactionReceipt", send_malformed_certificate(cluster))
-        wait("a block holds the certificate", outcome)
-        assert outcome()["status"] == "0x0"
-
-        say("a node that was left behind cannot pass that block until it is upgraded")
-        services.start("validator-4", old)
-        wait("the old node ends", lambda: has_crashed("validator-4"))
-        services.start("validator-4", CHECKOUT)
-        secret = Organiser(cluster, LATER).create()
-        confirm(secret, "cy")
-        assert secret.count() == [0, 1, 0]
-        assert api.final()["delivery"] == "complete"
-    in_process(None, "verify", receipt, "--genesis", str(data / "genesis.json"))

@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.3.0"
-LAST_COMMIT = "fd49691270c253f7a5249bbd789e498f771102d7"
+LAST_RELEASE = "2.4.0"
+LAST_COMMIT = "048e37d50af9ec31bbddebe67cd23f630e8fc0e5"
 WITHIN_S = 180
 
 
