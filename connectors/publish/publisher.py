@@ -313,8 +313,9 @@ class Publisher:
                 "%d hours %s it, and the limit is 48 hours",
                 *(signed.height, block.number, abs(late_s) // 3600, "after" if late_s > 0 else "before"),
             )
-            when = "late" if late_s > 0 else "early"
-            return f"the hash of block {signed.height} came over 48 hours {when}: a newer block will be published"
+            if late_s < 0:
+                return f"the hash of block {signed.height} came over 48 hours early: correct the validators' clocks"
+            return f"the hash of block {signed.height} came over 48 hours late: a newer block will be published"
         state.unproven.append(FinalTransaction(signed.hash, signed.height, block.hash, gas_used))
         state.last = signed
         state.save(self._config.state)
