@@ -180,10 +180,10 @@ def describe_doubters(peers: Sequence[bytes]) -> str:
 def fork_advice(folder: Path) -> str:
     """Say what to do about a fork that the node in `folder` has seen."""
     return (
-        "This node keeps its chain. If it is a trustee, it decrypts nothing for now: find out whether one on the other "
-        "side has decrypted. Then stop this node, and acknowledge the fork with "
-        f"`psephos rewind {shell_word(folder)} --yes`. If a quorum has the other block, first save this chain with "
-        f"`psephos export --data-dir {shell_word(folder)} --out lost.jsonl`, and then move chain/ and the guard away"
+        "This node keeps its chain, and its trustee decrypts nothing. If a quorum has the other block, stop the node, "
+        f"save this chain with `psephos export --data-dir {shell_word(folder)} --out lost.jsonl`, move chain/ and the "
+        "guard away, and start it. Once all nodes have one chain, find out whether a trustee has decrypted on the "
+        f"other. Only then stop this node, and acknowledge the fork with `psephos rewind {shell_word(folder)} --yes`"
     )
 
 

@@ -195,9 +195,9 @@ def _node(path: Path, options: argparse.Namespace) -> _Outcome:
         )
     if loss.forks and config.trustee.secrets is not None:
         print(
-            "⚠ Once the fork is acknowledged, this node's trustee decrypts again. If a trustee on the other side has "
-            "decrypted, that can reveal ballots. Before you start this node, follow "
-            "docs/guides/forks.md#if-there-are-secret-elections.",
+            "⚠ Once the fork is acknowledged, this node's trustee decrypts again. That can reveal ballots, if this "
+            "node is on the losing side, or a trustee there has decrypted. Before you start this node, follow "
+            "docs/guides/forks.md#at-a-node.",
             file=sys.stderr if options.json else sys.stdout,
         )
     return _Outcome(RewindResult(loss))

@@ -92,9 +92,14 @@ def test_a_fork_is_named_remembered_and_fixed_as_the_manual_says(cluster: Cluste
     exported = cluster.psephos("export", "--data-dir", str(loser), "--from-height", str(fork["height"]))
     assert lost["hash"] in exported.stdout
     lose_disk(cluster, 2)
-    cluster.psephos("rewind", str(loser), "--yes")
     each(cluster, "start", 2, 3)
     until(lambda: ready(cluster, 2)["ready"], 60, "validator-2 signs again")
+    assert cluster.call(2, "eth_getBlockByNumber", hex(fork["height"]), False)["hash"] == won["hash"]
+    assert alarm(cluster, 2), "its trustee is held until the operator has seen which chain it has fetched"
+    each(cluster, "kill", 2)
+    cluster.psephos("rewind", str(loser), "--yes")
+    each(cluster, "start", 2)
+    until(lambda: ready(cluster, 2)["ready"], 60, "validator-2 is back")
     assert [alarm(cluster, number) for number in (1, 2, 3)] == [False, False, True]
 
 
