@@ -41,6 +41,9 @@ SENDER_S = 8.0  # for a request's headers, and the idle timeout of a record or a
 IDLE_S_MAX = 15.0  # how long a connection may stay idle between requests
 CONNECTIONS_MAX = 512
 CONNECTIONS_PER_ADDRESS_MAX = 64  # several nodes may share an address
+# Of all arriving requests, and of all unread responses. Parsed headers can take five times their length, and the
+# bootnode's container has only 256 MiB.
+BYTES_MAX = 16 << 20
 BACKLOG = 512
 SHUTDOWN_S = 1.0
 SAVE_EVERY_S = 1.0
@@ -74,6 +77,7 @@ class Bootnode:
             per_address_max=CONNECTIONS_PER_ADDRESS_MAX,
             sender_s=SENDER_S,
             idle_s=IDLE_S_MAX,
+            bytes_max=BYTES_MAX,
         )
         self._turns = FairLock()
         self._listing: bytes | None = None  # caches the encoded table until the table changes

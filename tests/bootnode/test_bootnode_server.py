@@ -15,6 +15,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 import pytest_asyncio
+import yaml  # type: ignore[import-untyped]
 from aiohttp import web
 
 from bootnode import server
@@ -285,3 +286,10 @@ async def test_every_route_but_health_takes_a_turn(folder: Path, url: str, monke
             path = route.url_for().path
             async with client.request(route.method, path) as response:
                 assert response.status == (200 if path in ("/health", "/ready") else 429), route
+
+
+def test_the_largest_headers_that_it_holds_fit_its_container(folder: Path) -> None:
+    """Parsed, headers take up to five times their length. The process itself needs under a third of its container."""
+    container = yaml.safe_load((ROOT / "docker-compose.yml").read_text())["services"]["bootnode"]["mem_limit"]
+    guard = Bootnode(load_config(folder / "bootnode.toml"))._guard
+    assert 5 * guard._bytes_max < (int(container.removesuffix("m")) << 20) // 2
