@@ -13,6 +13,8 @@ ifneq ($(value PYTHONPATH),) # its modules must not shadow ours: see scripts/our
 override PYTHONPATH := $(CURDIR)/scripts/ours_first:$(value PYTHONPATH)
 export PYTHONPATH
 endif
+# Not .venv/bin/pytest: if pip has written that script, it fails in a path with a double quote or a dollar sign.
+PYTEST := .venv/bin/python -P -m pytest
 
 help:
 	@echo "make up       run three validators, a bootnode and a gateway with data in ./data (Ctrl-C stops them)"
@@ -68,13 +70,13 @@ check: environment-dev
 	.venv/bin/lint-imports
 	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster laboratory psephos client/psephos_client examples bench scripts --exclude laboratory/sim
 	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive laboratory/sim --skip B311  # its chance must repeat
-	.venv/bin/pytest -q tests/repository/test_architecture.py
+	$(PYTEST) -q tests/repository/test_architecture.py
 
 test: environment-dev
-	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal --quick $(TESTS)
+	PYTHONHASHSEED=0 $(PYTEST) -n 2 --dist worksteal --quick $(TESTS)
 
 test-all: environment-dev
-	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal $(TESTS)
+	PYTHONHASHSEED=0 $(PYTEST) -n 2 --dist worksteal $(TESTS)
 
 # A failed test does not stop the report. The settings are in pyproject.toml.
 coverage: export COVERAGE_FILE = $(CURDIR)/build/coverage/data
@@ -87,33 +89,33 @@ coverage: environment-dev
 
 test-clients: environment-dev
 	.venv/bin/python -m tests.clients.run $(if $(SHORT),--short)
-	.venv/bin/pytest tests/clients/test_clients_*.py tests/connectors/test_connectors_anvil.py $(TESTS)
+	$(PYTEST) tests/clients/test_clients_*.py tests/connectors/test_connectors_anvil.py $(TESTS)
 
 test-wheels: environment-dev
-	.venv/bin/pytest -m wheels tests/client $(TESTS)
+	$(PYTEST) -m wheels tests/client $(TESTS)
 
 test-pages: environment-dev
-	.venv/bin/pytest -m pages tests/pages $(TESTS)
+	$(PYTEST) -m pages tests/pages $(TESTS)
 
 test-evm: environment-dev
-	.venv/bin/pytest -m states tests/chain/evm
+	$(PYTEST) -m states tests/chain/evm
 	.venv/bin/python -m tests.specification.run $(ARGS)
 
 test-netns: environment-dev
-	.venv/bin/pytest -m netns tests/netns $(TESTS)
+	$(PYTEST) -m netns tests/netns $(TESTS)
 
 test-power: environment-dev
 	.venv/bin/python -m tests.power.disk
-	.venv/bin/pytest -m "power$(if $(SHORT), and not long)" tests/power $(TESTS)
+	$(PYTEST) -m "power$(if $(SHORT), and not long)" tests/power $(TESTS)
 
 test-upgrade: environment-dev
-	.venv/bin/pytest -s -m upgrade tests/e2e/test_e2e_upgrade.py $(TESTS)
+	$(PYTEST) -s -m upgrade tests/e2e/test_e2e_upgrade.py $(TESTS)
 
 test-kubernetes: environment-dev
 	.venv/bin/python -m tests.kubernetes.run $(ARGS)
 
 test-long: environment-dev
-	.venv/bin/pytest -n 2 --dist worksteal -m "long and not power" $(TESTS)
+	$(PYTEST) -n 2 --dist worksteal -m "long and not power" $(TESTS)
 
 sim: environment
 	.venv/bin/psephos sim --from $(strip $(shell od -An -N4 -tu4 /dev/urandom)) $(ARGS)

@@ -15,7 +15,7 @@ not_for_us='PYTHONHOME PYTHONPLATLIBDIR PYTHONINSPECT PYTHONOPTIMIZE PYTHONINTMA
 unset $not_for_us
 unset PYTHONPATH # pip would take the packages there as installed
 unset PYTHONWARNINGS # with `error`, a deprecation inside pip would end the installation
-unset UV_CONSTRAINT UV_BUILD_CONSTRAINT UV_OVERRIDE UV_EXCLUDE UV_EXCLUDE_NEWER # only the lock says which versions
+unset UV_CONSTRAINT UV_BUILD_CONSTRAINT UV_OVERRIDE UV_EXCLUDE UV_EXCLUDE_NEWER UV_NO_BINARY # only the lock chooses
 
 kind=${1:-runtime}
 root=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)

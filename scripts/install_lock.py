@@ -91,6 +91,7 @@ def pip_environment(python: str) -> dict[str, str]:
 def uv_environment(for_pip: dict[str, str]) -> dict[str, str]:
     """The variables with which uv uses the same indexes, proxy and certificates as pip does with `for_pip`."""
     environment = dict(os.environ)
+    environment.pop("UV_CONFIG_FILE", None)  # uv reads this file despite --no-config, and it may say where to install
     if bundle := os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE"):
         environment["SSL_CERT_FILE"] = bundle
     for name, variables in UV_VARIABLES.items():

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.slow
 UV = Path(sys.executable).with_name("uv")
 # The files of another project. It has another version of `thing`, and claims to have ours too.
 PROJECT = {
+    "uv.toml": '[pip]\ntarget = "elsewhere"\n',
     "versions.txt": "thing==2\nuv==2\n",
     "psephos/__init__.py": "raise SystemExit('not ours')",
     "thing.py": "raise SystemExit('not ours')",
@@ -41,6 +42,7 @@ OTHER_SHELLS = {
     "debugging": {"PYTHONINSPECT": "1", "PYTHONWARNINGS": "error", "PYTHONOPTIMIZE": "2", "PYTHONSAFEPATH": "1"},
     "environment": {"VIRTUAL_ENV": "@", "CONDA_PREFIX": "@", "UV_PYTHON": "@/python", "UV_SYSTEM_PYTHON": "1"},
     "uv": {"UV_CONSTRAINT": "@/versions.txt", "UV_OVERRIDE": "@/versions.txt", "UV_EXCLUDE": "@/versions.txt"},
+    "uv's file": {"UV_CONFIG_FILE": "@/uv.toml", "UV_NO_BINARY": "1"},
 }
 
 
@@ -131,7 +133,7 @@ def test_make_test_runs_beside_a_backends_modules_and_settings(backend: Path) ->
     make = ["make", "--assume-old=environment-dev", "test", tests]
     done = subprocess.run(make, cwd=ROOT, env=shell, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert ".venv/bin/pytest" in backend.with_name("started").read_text()
+    assert "-m pytest" in backend.with_name("started").read_text()
 
 
 def test_pythonpath_still_chooses_the_release_for_plain_python(tmp_path: Path) -> None:

@@ -114,16 +114,16 @@ async def test_what_no_block_has_room_for_is_split_in_order_or_refused(
         return pending
 
     monkeypatch.setattr(memo_kind, "pack", pack)
-    texts = ["a", "b", "c", "huge", "d", "e", "f"]
+    texts = ["a", "b", "c", "d", "e", "huge", "f", "g", "h", "i", "j"]
     async with network.gateway() as (gateway, _):
         gateway.outbox.register(memo_kind)
         entries = [gateway.outbox.add(Memo(text)) for text in texts]
         for entry in entries:
             await entry.final(20)
-    assert f"may need {gas_max + 1} gas, but a block of this network has only {gas_max}" in str(entries[3].refusal)
+    assert f"may need {gas_max + 1} gas, but a block of this network has only {gas_max}" in str(entries[5].refusal)
     submitted = [decode_transaction(raw) for raws in network.node.submissions for raw in raws]
     by_nonce = {one.nonce: one.data.decode() for one in submitted if one.to == RECIPIENT}
-    assert [by_nonce[nonce] for nonce in sorted(by_nonce)] == list("abcdef")
+    assert [by_nonce[nonce] for nonce in sorted(by_nonce)] == list("abcdefghij")
 
 
 @pytest.mark.parametrize(("name", "version"), [("note", 1), ("memo", 2)])
