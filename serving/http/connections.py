@@ -20,6 +20,7 @@ from typing import cast
 from aiohttp import web
 
 from serving.admission.fairness import CLIENT, Allowance, Budget
+from serving.http.handler import ConnectionHandler
 from serving.http.websocket_frames import Frames
 from serving.network.link_estimate import idle_since
 from serving.process.stopping import StopSignal
@@ -191,6 +192,11 @@ class GuardedConnection(asyncio.Protocol):
         if frames.is_mid_message and not self.started:
             self.started = True
             self.since = time.monotonic()
+
+    def drop_parser(self) -> None:
+        """Free what the parser of an aborted connection holds."""
+        if isinstance(self._inner, ConnectionHandler):
+            self._inner.drop_parser()
 
     def eof_received(self) -> bool | None:
         return self._inner.eof_received() if self._guard.is_admitted(self) else None
@@ -532,6 +538,7 @@ class ConnectionGuard:
         self._set_pipelined(connection, 0)
         if connection.transport is not None:
             connection.transport.abort()
+        connection.drop_parser()
 
     async def _sweep(self) -> None:
         while True:

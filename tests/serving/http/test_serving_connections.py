@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import gc
 import socket
+import tracemalloc
 
 import pytest
 from aiohttp import ClientSession, web
@@ -203,6 +204,25 @@ async def test_unfinished_headers_of_the_largest_size_stay_within_the_bound() ->
     finally:
         for writer in writers:
             writer.transport.abort()
+        await server.stop()
+
+
+async def test_an_aborted_connections_headers_are_freed_at_once() -> None:
+    """In the next pass of the event loop would be too late: one pass can read megabytes from each connection."""
+    guard = ConnectionGuard(connections_max=9, sender_s=60, idle_s=60)
+    server = HttpServer(web.Application(), guard, backlog=9, shutdown_s=1)
+    _, writer = await asyncio.open_connection(*await server.start("127.0.0.1", 0))
+    unfinished = b"GET / HTTP/1.1\r\n" + b"Cookie: %s\r\n" % (b"x" * 32_000) * 20
+    tracemalloc.start()
+    try:
+        writer.write(unfinished)
+        await until(lambda: guard.received_bytes == len(unfinished), "the headers count")
+        held_bytes, _ = tracemalloc.get_traced_memory()
+        guard.abort(next(iter(guard._connections)))
+        assert held_bytes - tracemalloc.get_traced_memory()[0] > len(unfinished)
+    finally:
+        tracemalloc.stop()
+        writer.transport.abort()
         await server.stop()
 
 
