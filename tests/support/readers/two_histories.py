@@ -79,6 +79,7 @@ class TwoHistories:
         self._true = self._lost = _served(LoneNode(keys=KEYS))
         self._public = _served(LoneNode(chain_id=137))
         self._public.node.mines_at_once = True
+        self._public.node.is_read_today = True  # or its blocks would be years too early for a publication
         self.points: tuple[RecoveryPoint, ...] = ()  # those of the validators
         self.genesis: Genesis = self.node.chain.genesis  # that of the readers
         self.byzantine_nodes: dict[int, Conduct] = {}
