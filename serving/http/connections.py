@@ -20,7 +20,6 @@ from typing import cast
 from aiohttp import web
 
 from serving.admission.fairness import CLIENT, Allowance, Budget
-from serving.http.handler import ConnectionHandler
 from serving.http.websocket_frames import Frames
 from serving.network.link_estimate import idle_since
 from serving.process.stopping import StopSignal
@@ -44,6 +43,8 @@ LINE_S = 1e-6  # about what a line costs the parser and the reader of the body t
 
 # Passes bytes to a protocol. If they begin a body of declared length, it returns how many of its bytes are to come.
 Feed = Callable[[asyncio.Protocol, bytes], int]
+# Frees what a protocol has parsed of an unfinished request, since its connection was aborted.
+Drop = Callable[[asyncio.Protocol], None]
 
 
 def _feed_plainly(protocol: asyncio.Protocol, data: bytes) -> int:
@@ -55,16 +56,17 @@ class GuardedConnection(asyncio.Protocol):
     """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
-        "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unread_peak_bytes", "_unsent_bytes", "address",
-        "cancel_read", "carried_bytes", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading", "paused_at",
-        "pipelined_bytes", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
-        "yields_to_loop",
+        "_body_bytes_left", "_drop", "_feed", "_guard", "_inner", "_parsing", "_unread_peak_bytes", "_unsent_bytes",
+        "address", "cancel_read", "carried_bytes", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading",
+        "paused_at", "pipelined_bytes", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes",
+        "unparsed", "yields_to_loop",
     )  # fmt: skip
 
-    def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
+    def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed, drop: Drop) -> None:
         self._guard = guard
         self._inner = inner
         self._feed = feed
+        self._drop = drop
         self._body_bytes_left = 0  # of a body of declared length
         self.transport: asyncio.Transport | None = None
         self.requests = 0  # the number of requests in progress
@@ -195,8 +197,7 @@ class GuardedConnection(asyncio.Protocol):
 
     def drop_parser(self) -> None:
         """Free what the parser of an aborted connection holds."""
-        if isinstance(self._inner, ConnectionHandler):
-            self._inner.drop_parser()
+        self._drop(self._inner)
 
     def eof_received(self) -> bool | None:
         return self._inner.eof_received() if self._guard.is_admitted(self) else None
@@ -343,10 +344,10 @@ class ConnectionGuard:
         return response
 
     def factory(
-        self, make: Callable[[], asyncio.Protocol], feed: Feed = _feed_plainly
+        self, make: Callable[[], asyncio.Protocol], feed: Feed = _feed_plainly, drop: Drop = lambda _: None
     ) -> Callable[[], GuardedConnection]:
         """Wrap a factory of HTTP protocols, so that each connection is guarded."""
-        return lambda: GuardedConnection(self, make(), feed)
+        return lambda: GuardedConnection(self, make(), feed, drop)
 
     async def start(self) -> None:
         self._task = spawn(self._sweep(), forever=True)

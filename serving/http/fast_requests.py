@@ -70,6 +70,17 @@ def feed_handler(handler: asyncio.Protocol, data: bytes) -> int:
     return max((declared_bytes(message.headers) or 0) - payload.total_bytes, 0)
 
 
+def drop_parser(handler: asyncio.Protocol) -> None:
+    """Free the headers that were still arriving on an aborted connection.
+
+    aiohttp frees them only in the next pass of the event loop. Until then, other connections could bring gigabytes
+    more, although the guard aborts as many as it must.
+    """
+    if isinstance(handler, web.RequestHandler) and hasattr(handler, "_parser"):
+        handler.force_close()  # aiohttp then parses nothing more
+        handler._parser = None
+
+
 def bytes_after(request: web.Request, connection: GuardedConnection | None) -> int:
     """About how many bytes of later requests aiohttp holds behind this one, for `ConnectionGuard.end_request`."""
     # A request that the fast lane has handed over may have lost its body.

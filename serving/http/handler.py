@@ -30,14 +30,6 @@ class ConnectionHandler(web.RequestHandler):
 
     __slots__ = ()
 
-    def drop_parser(self) -> None:
-        """Free the headers that are still arriving, as `connection_lost` would in the next pass of the event loop.
-
-        Until then, other connections could bring gigabytes more, although the guard closes as many as it must.
-        """
-        self.force_close()  # aiohttp then parses nothing more
-        self._parser = None
-
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:

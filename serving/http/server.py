@@ -10,7 +10,7 @@ from aiohttp import web
 
 from serving.http.accepting import Acceptor
 from serving.http.connections import ConnectionGuard
-from serving.http.fast_requests import FastHandler, feed_handler, missing_names
+from serving.http.fast_requests import FastHandler, drop_parser, feed_handler, missing_names
 from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, forbid_caching, header_bytes
 
 log = logging.getLogger(__name__)
@@ -73,7 +73,7 @@ class HttpServer:
             auto_decompress=False,  # `read_body` decompresses
             keepalive_timeout=self._guard.idle_s,
         )
-        acceptor = Acceptor(self._guard.factory(connection, feed_handler), self._guard.room)
+        acceptor = Acceptor(self._guard.factory(connection, feed_handler, drop_parser), self._guard.room)
         try:
             await acceptor.listen(host, port, self._backlog)
         except OSError:
