@@ -10,8 +10,8 @@ NO_SECRETS = Condition(
 HELD_BY_FORK = Condition(
     Code.FORK,
     "the trustee decrypts nothing while its node has an open fork, because counts on both sides could reveal a ballot. "
-    "It goes on after `psephos rewind`. First find out whether a trustee on the other side has decrypted "
-    "(docs/guides/forks.md#if-there-are-secret-elections)",
+    "It goes on after `psephos rewind`. First bring all nodes to one chain, and find out whether a trustee has "
+    "decrypted on the other (docs/guides/forks.md#at-a-node)",
 )
 
 
