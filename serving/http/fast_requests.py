@@ -77,7 +77,7 @@ def drop_parser(handler: asyncio.Protocol) -> None:
     more, although the guard aborts as many as it must.
     """
     if isinstance(handler, web.RequestHandler) and hasattr(handler, "_parser"):
-        handler.force_close()  # aiohttp then parses nothing more
+        handler.close()  # aiohttp then parses nothing more; `force_close` would break a read of the body
         handler._parser = None
 
 

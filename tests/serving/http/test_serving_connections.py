@@ -10,6 +10,7 @@ import pytest
 from aiohttp import ClientSession, web
 
 from serving.http.accepting import stop_listening
+from serving.http.bodies import BodyRefused, read_body
 from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections
 from serving.http.server import HttpServer
 from tests.support.gateway.network import until
@@ -222,6 +223,36 @@ async def test_an_aborted_connections_headers_are_freed_at_once() -> None:
         assert held_bytes - tracemalloc.get_traced_memory()[0] > len(unfinished)
     finally:
         tracemalloc.stop()
+        writer.transport.abort()
+        await server.stop()
+
+
+async def test_an_upload_that_is_aborted_just_after_a_read_is_cut_off() -> None:
+    """The handler is awake then, and reads on before aiohttp hears of the abort. Any other error would be logged."""
+
+    async def upload(request: web.Request) -> web.Response:
+        try:
+            await read_body(request, guard)
+        except Exception as error:
+            errors.append(error)
+        return web.Response()
+
+    errors: list[Exception] = []
+    guard = ConnectionGuard(connections_max=9, sender_s=60, idle_s=60)
+    app = web.Application()
+    app.router.add_post("/", upload)
+    server = HttpServer(app, guard, backlog=9, shutdown_s=1)
+    _, writer = await asyncio.open_connection(*await server.start("127.0.0.1", 0))
+    try:
+        writer.write(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n")
+        await until(lambda: any(one.is_uploading for one in guard._connections), "the handler waits for the body")
+        (connection,) = guard._connections
+        connection.data_received(b"a part")
+        guard.abort(connection)
+        await until(lambda: errors, "the handler has ended")
+        assert isinstance(errors[0], BodyRefused)
+        assert errors[0].code == "cut-off"
+    finally:
         writer.transport.abort()
         await server.stop()
 
