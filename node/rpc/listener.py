@@ -195,7 +195,8 @@ class RpcListener:
         """Upgrade to a WebSocket. A web page may connect only if its origin is listed."""
         origin = request.headers.get("Origin")
         if origin is not None and not self._cors.allows(origin):
-            return refusal(403, f"the origin {origin[:200]} may not connect: it is not in the setting 'cors_origins'")
+            shown = origin[:200]
+            return refusal(403, f"the origin {shown!r} may not connect: it is not in the setting 'cors_origins'")
         client = CLIENT.get()
         if not self._websockets.take(client):
             return refusal(

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import aiohttp
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from serving.http.accepting import Acceptor
 from serving.http.connections import ConnectionGuard
@@ -16,14 +16,19 @@ from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, forbid_cac
 log = logging.getLogger(__name__)
 
 LINGERING_S = 1.0  # keep reading a refused request's body for this long, so that the client can receive the response
+# These hold only ASCII (RFC 9110, RFC 6455). Other bytes would make aiohttp fail, and log a stack trace.
+ASCII_HEADERS = (hdrs.EXPECT, hdrs.CONNECTION, hdrs.UPGRADE, hdrs.SEC_WEBSOCKET_KEY, hdrs.SEC_WEBSOCKET_VERSION)
 
 
-async def _refuse_large_headers(
+async def _refuse_bad_headers(
     serve: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], request: web.BaseRequest
 ) -> web.StreamResponse:
     if (size := header_bytes(request.raw_headers)) > HEADER_BYTES_MAX:
         message = f"its headers have {size} bytes, but the limit is {HEADER_BYTES_MAX}"
         return request.protocol.handle_error(request, 431, message=message)
+    for name in ASCII_HEADERS:
+        if not request.headers.get(name, "").isascii():
+            return request.protocol.handle_error(request, 400, message=f"its header {name} has bytes outside ASCII")
     return await serve(request)
 
 
@@ -61,7 +66,7 @@ class HttpServer:
         await self._runner.setup()
         server = self._runner.server
         assert server is not None  # nosec B101 # only informs mypy
-        server.request_handler = partial(_refuse_large_headers, server.request_handler)
+        server.request_handler = partial(_refuse_bad_headers, server.request_handler)
         loop = asyncio.get_running_loop()
         connection = partial(
             self._choose_handler(loop),

@@ -1,6 +1,7 @@
 """Tests commands, clients and our recipe for Caddy with real proxies and a real cache."""
 
 import base64
+import itertools
 import re
 import textwrap
 from collections.abc import Iterator
@@ -10,6 +11,8 @@ from typing import Any
 
 import httpx
 import pytest
+from aiohttp import hdrs
+from multidict import istr
 
 from psephos_client import Client, PsephosError
 from tests.support.cluster.organiser import in_process
@@ -97,6 +100,30 @@ def test_every_listener_and_caddy_take_the_cookies_of_other_programs(keyed: Clus
         for url in (*urls, proxy):
             usual = keyed.http.get(url).status_code
             assert keyed.http.get(url, headers={"Cookie": "a=" + "x" * 32_000}).status_code == usual != 400, url
+
+
+def test_no_listener_fails_on_a_header_that_is_not_text(keyed: Cluster) -> None:
+    """A failure would write a stack trace to the log, as often as a stranger likes."""
+    urls = [keyed.gateway_url + path for path in ("/", "/api/live", "/api/votes/submit")]
+    urls += [keyed.rpc_url(1), f"http://127.0.0.1:{keyed.ports['bootnode']}/records"]
+    urls += [file.read_text().strip() for file in keyed.data_dir.glob("*/*.url")]
+    names = {name for name in vars(hdrs).values() if isinstance(name, istr)}
+    names -= {hdrs.CONTENT_LENGTH, hdrs.TRANSFER_ENCODING}  # httpx refuses to send these
+    names |= {istr(name) for name in ("X-API-Key", "X-Request-Id", "Prefer", "Sec-Fetch-Site")}
+    upgrade = {
+        hdrs.CONNECTION: b"Upgrade",
+        hdrs.UPGRADE: b"websocket",
+        hdrs.SEC_WEBSOCKET_VERSION: b"13",
+        hdrs.SEC_WEBSOCKET_KEY: base64.b64encode(bytes(16)),
+    }
+    requests = [("GET", upgrade), ("POST", {hdrs.CONTENT_TYPE: b"application/json"})]
+    failures = []
+    for url, (method, usual), name in itertools.product(urls, requests, sorted(names)):
+        headers = {key.encode(): value for key, value in (usual | {name: b"\xff"}).items()}
+        with keyed.http.stream(method, url, headers=headers) as response:
+            if response.status_code == 500:
+                failures.append((method, url, name))
+    assert not failures, failures
 
 
 def test_caddy_logs_nothing_about_a_request_that_fails(tmp_path: Path) -> None:
