@@ -1,16 +1,25 @@
 """Fixtures: a node, its JSON-RPC listeners on free ports, and a client of each."""
 
+import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
 import httpx
 import pytest
+import uvloop
 
 from node.rpc.fast_calls import FastCallHandler
 from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
 from tests.support.node.lone_node import SECRET, Caller, LoneNode, make_token
+
+
+def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """Run the fast lane on uvloop, as a node does. In Python 3.13.0, asyncio never pauses after `writelines`."""
+    if item.path.name == "test_rpc_fast_calls.py":
+        return {"uvloop": uvloop.new_event_loop}
+    return {"asyncio": asyncio.new_event_loop}
 
 
 @pytest.fixture
