@@ -72,7 +72,7 @@ def test_independent_checkers_name_the_tracker_and_its_limit(
 
 
 def test_independent_checkers_import_no_project_code() -> None:
-    for path in (ROOT / "docs" / "verify").rglob("verify*"):
+    for path in (ROOT / "docs" / "verify").glob("*/verify*"):  # no deeper, where caches and packages lie
         lines = [line for line in path.read_text().splitlines() if line.startswith(("import ", "from "))]
         assert lines
         for line in lines:
