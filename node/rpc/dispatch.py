@@ -42,6 +42,7 @@ _TINY_BYTES = 256  # the values of a message up to this size fit into what every
 _ITEM_BYTES = 400  # the memory of a Request, or of an Invalid with its error
 _WIDE_CHARACTER_BYTES = 4  # the most memory that a character of a string takes (PEP 393)
 _POLL = b'"poa_getBlocks"'
+_TIMER_RESOLUTION_S = 0.001  # uvloop rounds its timers, so one may fire this much before the clock shows its deadline
 
 
 class _Reply:
@@ -291,7 +292,7 @@ class Dispatcher:
             if method.bulk:
                 return (await self._call_bulk(method, [arguments], deadline_s))[0]
             # Check the deadline here, because a timeout cannot interrupt a handler that never awaits.
-            if asyncio.get_running_loop().time() >= deadline_s:
+            if asyncio.get_running_loop().time() >= deadline_s - _TIMER_RESOLUTION_S:
                 raise TimeoutError
             result = method.handler(*arguments)
             return await run_until(deadline_s, result) if isinstance(result, CoroutineType) else result

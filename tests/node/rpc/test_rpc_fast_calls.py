@@ -84,14 +84,17 @@ async def test_connection_can_upgrade_to_websocket_after_calls(fast_lane: list[b
 
 
 async def test_pending_call_times_out_at_its_deadline(fast_lane: list[bytes]) -> None:
-    async with served(Limits(call_timeout_s=0.2)) as server:
+    """The rest of a batch times out too, even if the timer fires early: uvloop rounds this one down to 20 ms."""
+    async with served(Limits(call_timeout_s=0.020_4)) as server:
         reader, writer = await open_connection(server)
-        writer.write(post(poll(20_000)))
-        assert (await read_response(reader))[2]["error"]["code"] == -32002
-        writer.write(post(b"[" + poll(20_000) + b"," + call(id_=2) + b"]"))
-        assert [one["error"]["code"] for one in (await read_response(reader))[2]] == [-32002] * 2
-        assert len(fast_lane) == 2
-        writer.close()
+        with contextlib.closing(writer):
+            writer.write(post(poll(20_000)))
+            assert (await read_response(reader))[2]["error"]["code"] == -32002
+            for _ in range(10):
+                writer.write(post(b"[" + poll(20_000) + b"," + call(id_=2) + b"]"))
+                responses = (await read_response(reader))[2]
+                assert [one.get("error", {}).get("code") for one in responses] == [-32002] * 2
+        assert len(fast_lane) == 11
 
 
 @pytest.mark.slow
