@@ -2,24 +2,29 @@
 
 A ballot's row depends on earlier blocks: on the definition, the roll and the voter's previous ballot. These are read in
 the transaction that writes it, so the mirror keeps nothing in memory. The SQL here fits SQLite and PostgreSQL.
+
+The column `answers` repeats the name of each option that is ranked or scored, so a ballot of 300 bytes can have a row
+of 368 kB. Rows are therefore written and read a slice at a time, and only their marks are kept beyond a slice.
 """
 
 import json
 from collections import Counter
 from collections.abc import Generator, Sequence
 from decimal import Decimal
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from typing import Any, NamedTuple
 
 from chain.contracts.elections.storage import parse_paper
 from chain.election.content import open_marks
 from chain.election.definition import Definition
-from chain.election.question import marks_count, single_choice
+from chain.election.question import MARK_MAX, marks_count, single_choice
 from chain.election.question import rows as rows_by_question
 from chain.election.result import Sums, rows_of
 from chain.election.verdicts import shown_result
 from connectors.mirror.rows import News, Row, Rows, storable
+from light.checking.records import Ballot
 
+SLICE_BYTES = 8 << 20  # the most that the `answers` of one slice of rows take
 _KEYS_AT_ONCE = 500
 _BALLOT = 'FROM ballots WHERE election = $1 AND "index" = $2'
 
@@ -78,17 +83,17 @@ def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
         yield Execute(revoke, [(id_, voter, block) for voter, weight, block in news.roll if not weight])
         query = "SELECT coalesce(sum(weight), 0) FROM roll WHERE election = $1 AND revoked_in IS NULL"
         ((roll_weight,),) = yield Select(query, (id_,))
-    if news.ballots:
-        sums = _added(definition, sums, (yield from _ballots(id_, definition, news)))
+    slice_rows = _slice_rows(definition)
+    for begin in range(0, len(news.ballots), slice_rows):
+        terms = yield from _ballots(id_, definition, news.ballots[begin : begin + slice_rows])
+        sums = _added(sums, terms)
     columns = dict(news.columns)
     if news.counts is not None:
         sums = sums._replace(marks=news.counts)
         columns["counts"] = news.counts
     with_rows = sums
     if not definition.is_summed and not definition.is_secret:
-        query = "SELECT answers, sum(weight) FROM ballots WHERE election = $1 AND answers IS NOT NULL GROUP BY answers"
-        found = yield Select(query, (id_,))
-        weights = {_marks(definition, answers): int(weight) for answers, weight in found}
+        weights = yield from _weights_by_marks(id_, definition, slice_rows)
         with_rows = sums._replace(rows=rows_of(definition.questions, weights))
     is_cancelled = bool(columns.get("cancelled_at", cancelled_at))
     result = shown_result(definition, with_rows, int(roll_weight), cancelled=is_cancelled)
@@ -135,27 +140,58 @@ def _marks(definition: Definition, answers: str) -> bytes:
     return b"".join(bytes(one.marks_count) if answer is None else one.marks_of(answer) for one, answer in given)
 
 
-_Terms = Counter[tuple[str | None, int]]  # how many more voters there are with these answers and this weight
+def _slice_rows(definition: Definition) -> int:
+    """How many rows of this election fit into a slice, even if each gives every option the longest mark."""
+    _, longest = _columns(definition, bytes([MARK_MAX]) * marks_count(definition.questions))
+    return SLICE_BYTES // len(longest)
 
 
-def _ballots(id_: Decimal, definition: Definition, news: News) -> Generator[Statement, Any, _Terms]:
-    """Write new ballots, and move those that they replace to `replaced_ballots`."""
+def _weights_by_marks(
+    id_: Decimal, definition: Definition, slice_rows: int
+) -> Generator[Statement, Any, Counter[bytes]]:
+    """Read all open ballots of an election, and add up the weights of those that have equal marks."""
+    first_from = 'SELECT min("index") FROM ballots WHERE election = $1 AND "index" >= $2'
+    between = (
+        'SELECT answers, sum(weight) FROM ballots WHERE election = $1 AND "index" >= $2 AND "index" < $3 '
+        "AND answers IS NOT NULL GROUP BY answers"
+    )
+    marks_in = lru_cache(maxsize=slice_rows)(partial(_marks, definition))
+    weights = Counter[bytes]()
+    end = 0
+    while True:
+        ((begin,),) = yield Select(first_from, (id_, end))  # skips the gaps that replaced ballots have left
+        if begin is None:
+            return weights
+        end = begin + slice_rows
+        for answers, weight in (yield Select(between, (id_, begin, end))):
+            weights[marks_in(answers)] += int(weight)
+
+
+_Terms = Counter[tuple[bytes | None, int]]  # how many more voters there are with these marks and this weight
+
+
+def _ballots(
+    id_: Decimal, definition: Definition, ballots: list[tuple[int, int, int, Ballot]]
+) -> Generator[Statement, Any, _Terms]:
+    """Write one slice of new ballots, and move those that they replace to `replaced_ballots`."""
     revote = definition.revote
-    voters = list({ballot.nullifier for *_, ballot in news.ballots}) if definition.roll or revote else []
+    voters = list({ballot.nullifier for *_, ballot in ballots}) if definition.roll or revote else []
     weights = {}
     last = {}
     if definition.roll:
         weights = yield from _by_voter("SELECT voter, weight FROM roll WHERE election = $1 AND voter", id_, voters)
     if revote:
         query = 'SELECT nullifier, "index", answers FROM ballots WHERE replaceable AND election = $1 AND nullifier'
-        last = yield from _by_voter(query, id_, voters)
+        marks_in = cache(partial(_marks, definition))
+        for voter, (index, answers) in (yield from _by_voter(query, id_, voters)).items():
+            last[voter] = index, None if answers is None else marks_in(answers)
 
     read = lru_cache(maxsize=4096)(partial(_columns, definition))
     rows = []
     replaced = []
     terms = _Terms()
     election = str(id_)  # for speed: SQLite takes longer to convert one Decimal than all the other columns of the row
-    for index, block, position, (_, voter, record_id, kind, content, cast_at) in news.ballots:
+    for index, block, position, (_, voter, record_id, kind, content, cast_at) in ballots:
         marks = open_marks(kind, content)
         weight = weights[voter][0] if weights else 1
         choice, answers = (None, None) if marks is None else read(marks)
@@ -163,12 +199,12 @@ def _ballots(id_: Decimal, definition: Definition, news: News) -> Generator[Stat
         rows.append(
             (election, index, block, position, voter, record_id, choice, sealed, answers, weight, cast_at, revote)
         )
-        terms[answers, weight] += 1
+        terms[marks, weight] += 1
         if revote:
             if (before := last.get(voter)) is not None:
                 replaced.append((id_, before[0], index))
                 terms[before[1], weight] -= 1
-            last[voter] = index, answers
+            last[voter] = index, marks
     yield Insert("ballots", rows)
     yield Execute(f"INSERT INTO replaced_ballots SELECT *, CAST($3 AS bigint) {_BALLOT}", replaced)  # nosec B608
     yield Execute(f"DELETE {_BALLOT}", [one[:2] for one in replaced])
@@ -186,17 +222,16 @@ def _by_voter(query: str, id_: Decimal, voters: list[bytes]) -> Generator[Statem
     return found
 
 
-def _added(definition: Definition, sums: Sums, terms: _Terms) -> Sums:
+def _added(sums: Sums, terms: _Terms) -> Sums:
     marks, voters, total, sealed_voters, sealed_weight, _ = sums
-    for (answers, weight), people in terms.items():
+    for (added, weight), people in terms.items():
         voters = voters + people
         total = total + people * weight
         if marks is None:  # secret
             continue
-        if answers is None:
+        if added is None:
             sealed_voters = sealed_voters + people
             sealed_weight = sealed_weight + people * weight
         else:
-            added = _marks(definition, answers)
             marks = tuple(before + mark * people * weight for before, mark in zip(marks, added, strict=True))
     return Sums(marks, voters, total, sealed_voters, sealed_weight)
