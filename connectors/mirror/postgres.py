@@ -35,10 +35,12 @@ SCHEMA = "psephos"
 CONNECT_S = 10.0
 CLOSE_S = 2.0
 RESPONSE_S = 10.0  # for a whole transaction. It doubles each time that it runs out, so that slow work ends, too.
+IDLE_S_MIN = 60.0  # the server ends a transaction that idles for this long, or for our own limit if that is longer
 _BEGIN = (
     f"BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL search_path = {SCHEMA}; SET LOCAL lock_timeout = '5s'; "
-    "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '60s'"
+    "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '{idle_s:.0f}s'"
 )
+_ENCODINGS = ("UTF8", "SQL_ASCII")  # only these can store every text; SQL_ASCII keeps the bytes that it is given
 _ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 # The parameters of a URL that asyncpg or the server understands. asyncpg would send any other to the server as a
 # setting, and the server would refuse the connection.
@@ -63,6 +65,12 @@ class PostgresStore:
         await self._connect()
         await self._end_unfinished()
         async with self._transaction("opening the tables", asyncpg.InsufficientPrivilegeError) as connection:
+            if (encoding := await connection.fetchval("SHOW server_encoding")) not in _ENCODINGS:
+                raise MirrorError(
+                    f"the database has the encoding {encoding}, which cannot store every text; expected "
+                    f"{' or '.join(_ENCODINGS)}. Mirror into a new database: "
+                    "CREATE DATABASE votes ENCODING 'UTF8' LOCALE 'C' TEMPLATE template0"
+                )
             # Only in a new database: replacing a view would wait for every report on it, and block all later ones.
             if await connection.fetchval("SELECT to_regclass($1) IS NULL", f"{SCHEMA}.mirror"):
                 if await connection.fetchval("SELECT to_regnamespace($1) IS NULL", SCHEMA):
@@ -167,7 +175,8 @@ class PostgresStore:
             raise StoreUnavailable("the connection to PostgreSQL has ended")
         try:
             async with asyncio.timeout(limit_s):
-                await connection.execute(_BEGIN)
+                # The transaction idles while the mirror counts an election.
+                await connection.execute(_BEGIN.format(idle_s=max(limit_s, IDLE_S_MIN)))
                 self._unfinished = await connection.fetchrow("SELECT pg_backend_pid(), now()")
                 yield connection
                 await connection.execute("COMMIT")

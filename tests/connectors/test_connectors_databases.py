@@ -6,13 +6,17 @@ import shutil
 import sqlite3
 import subprocess
 import tempfile
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
+from typing import Any
 
 import asyncpg
 import pytest
+import uvloop
 
+from chain.election.verdicts import shown_result
 from chain.errors import CommandError
 from connectors.mirror import mirror, postgres
 from connectors.mirror.mirror import Mirror
@@ -20,6 +24,7 @@ from connectors.mirror.store import MirrorError, StoreNotFound
 from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.commands.mirror import open_store
+from tests.support.chain.meeting import Meeting
 from tests.support.gateway.network import Network, until
 from tests.support.gateway.records import DOMAIN
 from tests.support.node.lone_node import GATEWAY_KEY
@@ -169,6 +174,67 @@ async def test_mirror_leaves_a_frozen_connection(
     server.close()
     for writer in writers:
         writer.close()
+
+
+@pytest.mark.slow
+@on_postgres
+async def test_a_count_that_takes_longer_than_the_servers_idle_limit_ends(
+    network: Network, database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The mirror runs on uvloop, as the command does. The loop decides which of the two limits is noticed first."""
+
+    def count_slowly(*arguments: Any, **named: Any) -> Any:
+        time.sleep(1.5)  # like a real count, this holds the event loop
+        return shown_result(*arguments, **named)
+
+    monkeypatch.setattr(postgres, "RESPONSE_S", 1.0)
+    monkeypatch.setattr(postgres, "IDLE_S_MIN", 1.0)
+    monkeypatch.setattr("connectors.mirror.counting.shown_result", count_slowly)
+    Meeting(network.node).create("open")
+    one = new_mirror(network, database.url, network.node.chain.head.number)
+    await asyncio.to_thread(uvloop.run, asyncio.wait_for(one.run(), 30))
+    assert await database.rows("SELECT voters FROM elections") == [(0,)]
+
+
+@on_postgres
+@pytest.mark.parametrize(("limit_s", "idle_limit"), [(10.0, "1min"), (40.0, "1min"), (80.0, "80s"), (2560.0, "2560s")])
+async def test_the_servers_idle_limit_follows_the_mirrors_own_from_60_s_on(
+    database: Database, monkeypatch: pytest.MonkeyPatch, limit_s: float, idle_limit: str
+) -> None:
+    monkeypatch.setattr(postgres, "RESPONSE_S", limit_s)
+    store = postgres.PostgresStore(database.url)
+    await store.open(DOMAIN)
+    async with store._transaction("asking") as connection:
+        found = await connection.fetchval("SHOW idle_in_transaction_session_timeout")
+    await store.close()
+    assert found == idle_limit
+
+
+async def with_encoding(database: Database, encoding: str) -> Database:
+    """Another empty database of the same PostgreSQL server."""
+    ((name,),) = await database.rows("SELECT current_database()")
+    await database.rows(f"CREATE DATABASE {name}_2 ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
+    return Database(database.url.replace(name, f"{name}_2"))
+
+
+@on_postgres
+@pytest.mark.parametrize("encoding", ["LATIN1", "WIN1252", "EUC_JP"])
+async def test_a_database_that_cannot_store_every_text_is_refused_at_the_start(
+    network: Network, database: Database, encoding: str
+) -> None:
+    narrow = await with_encoding(database, encoding)
+    with pytest.raises(MirrorError, match=f"has the encoding {encoding}, .* expected UTF8 or SQL_ASCII"):
+        await new_mirror(network, narrow.url, 0).run()
+    assert await narrow.rows("SELECT to_regnamespace('psephos')") == [(None,)]
+
+
+@on_postgres
+@pytest.mark.parametrize("encoding", ["UTF8", "SQL_ASCII"])
+async def test_the_other_encodings_store_every_text(network: Network, database: Database, encoding: str) -> None:
+    wide = await with_encoding(database, encoding)
+    Meeting(network.node).create("open", description="Çy, ψῆφος, 票, 🗳")
+    await new_mirror(network, wide.url, network.node.chain.head.number).run()
+    assert await wide.rows("SELECT description FROM elections") == [("Çy, ψῆφος, 票, 🗳",)]
 
 
 @on_postgres
