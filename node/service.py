@@ -77,6 +77,7 @@ from serving.monitoring.forks import Forks
 from serving.monitoring.metrics import FORK_DETECTED, MetricsServer, Page
 from serving.monitoring.warnings import DISK_STALLED
 from serving.network.endpoint import Endpoint, parse_bind
+from serving.process.clock import since_boot_s
 from serving.process.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.process.logs import Format, configure, fields
 from serving.process.stopping import StopSignal
@@ -183,6 +184,7 @@ class Service:
             disk=self._disk,
             peers=self._network,
             now_ms=monotonic_ms,
+            since_boot_ms=lambda: int(1000 * since_boot_s()),
             wall_clock_s=lambda: int(time.time()),
             clock_drift_max_s=config.consensus.clock_drift_max_s,
             recover_senders=sender_recovery.of_block,

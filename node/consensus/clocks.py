@@ -3,10 +3,36 @@
 from collections.abc import Sequence
 
 TRACKED_MAX = 1024  # once this many validators' clocks are tracked, the table is cleared
+SLEEP_MS_MIN = 1_000  # clocks are compared in whole seconds, so a shorter sleep does not matter
+
+
+class HostSleep:
+    """Converts monotonic times, which stop while the host sleeps, to times since boot, which go on. All are in ms."""
+
+    def __init__(self, since_boot_ms: int, *, now_ms: int) -> None:
+        self._slept_ms = since_boot_ms - now_ms
+        self._awake_from_ms = now_ms
+
+    def note(self, since_boot_ms: int, *, now_ms: int) -> None:
+        """Take a reading of both clocks. If they have moved apart, the host has slept since the last reading."""
+        if since_boot_ms - now_ms >= self._slept_ms + SLEEP_MS_MIN:
+            self._slept_ms = since_boot_ms - now_ms
+            self._awake_from_ms = now_ms + 1
+
+    def earliest_since_boot_ms(self, monotonic_ms: int) -> int:
+        """The earliest time since boot for which a monotonic time can stand: 0 if it may be from before a sleep.
+
+        For example, a STATUS may wait in a socket through 14 hours of sleep. If it were dated after the sleep, its
+        sender's clock would seem to be 14 hours behind.
+        """
+        return monotonic_ms + self._slept_ms if monotonic_ms >= self._awake_from_ms else 0
 
 
 class Clocks:
-    """Tracks each validator's wall clock as an offset from this process's monotonic clock, which never jumps."""
+    """Tracks each validator's wall clock as an offset from this host's time since boot.
+
+    Nobody sets the time since boot, and it counts the host's sleep. `now_ms` and `sent_after_ms` are times since boot.
+    """
 
     def __init__(self, own: bytes, tolerance_s: int) -> None:
         """`own` is this node's address. Clock errors of up to `tolerance_s` seconds are ignored."""
@@ -16,7 +42,7 @@ class Clocks:
         self._is_wrong = False
 
     def observe(self, validator: bytes, time_s: int, wall_s: int, *, sent_after_ms: int, now_ms: int) -> None:
-        """Record that a validator's clock showed the Unix time `time_s` at some moment between two monotonic times.
+        """Record that a validator's clock showed the Unix time `time_s` at some moment between two times since boot.
 
         Time in transit is not skew. So what was believed of that clock changes only as far as it must. At first, it is
         believed to agree with this node's, which shows `wall_s` now.

@@ -22,7 +22,7 @@ from chain.rules import NEWEST, UnknownRules
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node.consensus import events as consensus
-from node.consensus.clocks import Clocks
+from node.consensus.clocks import Clocks, HostSleep
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.engine import Engine
 from node.consensus.guard import GuardState
@@ -70,6 +70,7 @@ class Runtime:
         key: signs the consensus statements that the engine asks for.
         guard: the record of what this validator has signed. None for an observer, which signs nothing.
         now_ms: monotonic milliseconds.
+        since_boot_ms: like `now_ms`, but it goes on while the host sleeps. By default, the host never sleeps.
         wall_clock_s: Unix time in whole seconds.
         clock_drift_max_s: how far a fresh proposal's timestamp may be ahead; with its round's timeout, behind.
         recover_senders: recovers the senders of all transactions with a valid signature; raises nothing.
@@ -94,6 +95,7 @@ class Runtime:
         disk: DurableDisk,
         peers: Peers,
         now_ms: Callable[[], int],
+        since_boot_ms: Callable[[], int] | None = None,
         wall_clock_s: Callable[[], int],
         clock_drift_max_s: int,
         recover_senders: RecoverSenders,
@@ -139,6 +141,8 @@ class Runtime:
         self._height_began_ms = now_ms()
         self._proposed: dict[bytes, tuple[Statement, int]] = {}  # each peer's last PROPOSAL, and when it began to come
         self._now_ms = now_ms
+        self._since_boot_ms = since_boot_ms or now_ms  # only for the peers' clocks, which run on while this host sleeps
+        self._sleep = HostSleep(self._since_boot_ms(), now_ms=now_ms())
         self._wall_clock_s = wall_clock_s
         self.trace = trace or Trace(key.address, now_ms)
         self._policy = policy
@@ -244,7 +248,10 @@ class Runtime:
         height, block_hash, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
         if time_s and peer in self._ledger.next_validators:
             wall_s = self._wall_clock_s()
-            self._clocks.observe(peer, time_s, wall_s, sent_after_ms=transit.sent_after_ms, now_ms=self._now_ms())
+            since_boot_ms = self._since_boot_ms()
+            self._sleep.note(since_boot_ms, now_ms=self._now_ms())
+            sent_after_ms = self._sleep.earliest_since_boot_ms(transit.sent_after_ms)
+            self._clocks.observe(peer, time_s, wall_s, sent_after_ms=sent_after_ms, now_ms=since_boot_ms)
         self.peer_chains.note_head(peer, height, block_hash)
         self._awaited[peer] = awaited
         status = consensus.PeerStatus(peer, height, may_sign, round_, awaited == payloads.NEW)
@@ -527,7 +534,7 @@ class Runtime:
         validators = self._ledger.next_validators
         round_ = self.engine.position[1]
         present = [validator for validator in validators if validator in self._newest_rules]
-        time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._now_ms())
+        time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._since_boot_ms())
         lag_s_max = self._clock_drift_max_s + self.engine.round_timeout_ms / 1000
         if self.quorum_link.is_low_bandwidth:  # the block may have waited behind a frame of the largest size
             lag_s_max += self._ledger.genesis.block_bytes_max / max(self.quorum_link.bytes_per_s, SLOWEST_BYTES_PER_S)
@@ -539,7 +546,7 @@ class Runtime:
     @property
     def clock_error_s(self) -> int:
         """This node's clock minus the clock of most validators, in seconds. 0 if the difference is within tolerance."""
-        return self._clocks.error_s(self._ledger.next_validators, self._wall_clock_s(), now_ms=self._now_ms())
+        return self._clocks.error_s(self._ledger.next_validators, self._wall_clock_s(), now_ms=self._since_boot_ms())
 
     def _time_s(self) -> int:
         """Unix time, corrected to match most validators' clocks, so that no block is refused because of clock skew."""

@@ -1,6 +1,7 @@
 """A running node survives peers that flood it or send nonsense, and one that cannot start says why."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from node.config import load_config
 from node.p2p import payloads
+from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
 from node.runtime.inbox import BULK_MAX, InboxEvent
 from node.service import Service
@@ -22,11 +24,12 @@ ONE_HASH = payloads.pack_hashes([bytes(32)])
 
 
 @pytest.fixture
-def config_path(tmp_path: Path) -> Path:
-    """The configuration of a network's only validator, on free ports."""
+def config_path(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The configuration of a network's first validator, on free ports. The parameter is the number of validators."""
+    count = getattr(request, "param", 1)
     port = free_ports()
     ports = f"--rpc-port={port}", f"--p2p-port={port + 8}", f"--bootnode-port={port + 15}"
-    in_process(None, "init", "--validators=1", f"--data-dir={tmp_path / 'data'}", *ports)
+    in_process(None, "init", f"--validators={count}", f"--data-dir={tmp_path / 'data'}", *ports)
     return tmp_path / "data" / "validator-1" / "node.toml"
 
 
@@ -88,6 +91,25 @@ async def test_a_message_for_a_full_inbox_is_dropped_and_its_sender_is_not(
     may_go_on.set()
     await until(lambda: (FrameKind.GET_TRANSACTIONS, ONE_HASH) in peer.received())
     assert peer.lost() == []
+
+
+@pytest.mark.parametrize("config_path", [3], indirect=True)
+@pytest.mark.parametrize("is_sleep", [True, False])
+async def test_a_node_tells_its_hosts_sleep_from_a_jump_of_its_clock(
+    service: Service, monkeypatch: pytest.MonkeyPatch, is_sleep: bool
+) -> None:
+    others = set(service.chain.next_validators) - {service.address}
+    status = payloads.pack_status(0, service.chain.head.hash, True, 0, int(time.time()), 0)
+    for other in others:
+        service._inbox.put(FrameReceived(other, FrameKind.STATUS, status))
+    await until(lambda: others <= service._runtime._awaited.keys())
+
+    wall_clock = time.time
+    boot_clock = time.clock_gettime
+    monkeypatch.setattr(time, "time", lambda: wall_clock() + 3600)
+    if is_sleep:
+        monkeypatch.setattr(time, "clock_gettime", lambda id_: boot_clock(id_) + 3600)
+    assert service._runtime.clock_error_s == pytest.approx(0 if is_sleep else 3600, abs=60)
 
 
 @pytest.mark.usefixtures("service")

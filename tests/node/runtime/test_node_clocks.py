@@ -5,12 +5,14 @@ import pytest
 from chain.genesis import Genesis
 from chain.signing import SigningKey
 from node.consensus.events import Policy
+from node.p2p import payloads
 from node.p2p.events import FrameReceived, Transit
 from node.p2p.kinds import FrameKind
 from tests.support.node.runtime_network import Node, RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.address)
 HOUR_S = 3600
+NIGHT_MS = 14 * HOUR_S * 1000
 
 
 def network(*errors_s: int) -> RuntimeNetwork:
@@ -20,6 +22,10 @@ def network(*errors_s: int) -> RuntimeNetwork:
     for node, error_s in zip(net.nodes.values(), errors_s, strict=True):
         node.clock_error_s = error_s
     return net
+
+
+def measured_errors_s(net: RuntimeNetwork) -> list[int]:
+    return [node.runtime.clock_error_s for node in net.running() if node.runtime is not None]
 
 
 async def height_after(net: RuntimeNetwork, duration_ms: int) -> int:
@@ -35,9 +41,7 @@ async def test_one_wrong_clock_does_not_slow_the_chain_and_its_node_measures_the
     for net in (right, wrong):
         net.start()
     assert await height_after(wrong, 60_000) >= await height_after(right, 60_000) * 0.9
-    errors_s = [node.runtime.clock_error_s for node in wrong.running() if node.runtime is not None]
-    assert errors_s[0] == pytest.approx(error_s, abs=1)
-    assert errors_s[1:] == [0, 0]
+    assert measured_errors_s(wrong) == [pytest.approx(error_s, abs=1), 0, 0]
     newest = max(node.ledger.head.timestamp for node in wrong.running())
     assert newest <= wrong.genesis.timestamp + wrong.now_ms // 1000 + 1
     wrong.check()
@@ -107,3 +111,68 @@ async def test_a_block_is_as_old_as_when_it_began_to_arrive(
     await receiver.handle(FrameReceived(proposer.address, FrameKind.CONSENSUS, held[0], transit))
     await height_after(net, 10)
     assert ("too far in the past" in caplog.text) == is_refused
+
+
+def true_time_s(net: RuntimeNetwork) -> int:
+    return net.genesis.timestamp + net.now_ms // 1000
+
+
+def statuses_to(receiver: Node) -> list[FrameReceived]:
+    """A STATUS of each other node, made now. It tells the true time, and may be handed to the receiver later."""
+    net = receiver.network
+    head = receiver.ledger.head
+    payload = payloads.pack_status(head.number, head.hash, True, 0, true_time_s(net), 0)
+    transit = Transit(receiver.now_ms(), receiver.now_ms())
+    senders = [node for node in net.running() if node is not receiver]
+    return [FrameReceived(sender.address, FrameKind.STATUS, payload, transit) for sender in senders]
+
+
+@pytest.mark.parametrize("sleepers_count", [3, 1])
+@pytest.mark.parametrize("has_waiting_statuses", [False, True])
+@pytest.mark.parametrize("first_error_s", [0, HOUR_S])
+async def test_the_first_blocks_after_a_sleep_have_the_true_time(
+    sleepers_count: int, has_waiting_statuses: bool, first_error_s: int
+) -> None:
+    """No fresh STATUS helps. A clock that was wrong before the sleep is still known to be wrong."""
+    net = network(first_error_s, 0, 0)
+    net.start()
+    await height_after(net, 2_000)
+    sleepers = net.running()[:sleepers_count]
+    waiting = [(node, status) for node in sleepers for status in statuses_to(node) if has_waiting_statuses]
+    net.delivers = lambda _sender, _to, kind, _payload: kind is not FrameKind.STATUS
+    net.sleep(sleepers, NIGHT_MS)
+    woke_s = true_time_s(net)
+    for node, status in waiting:
+        await node.handle(status)
+    assert measured_errors_s(net) == [first_error_s, 0, 0]
+
+    ledger = sleepers[0].ledger
+    heights = range(ledger.head.number + 1, ledger.head.number + 6)
+    assert await net.run(net.all_reach(heights[-1]))
+    headers = [header for header in map(ledger.header, heights) if header is not None]
+    assert {header.miner for header in headers} == set(net.nodes)
+    assert all(woke_s <= header.timestamp <= true_time_s(net) for header in headers)
+
+
+async def test_a_status_that_waits_through_two_sleeps_sets_no_clock_back() -> None:
+    net = network(0, 0, 0)
+    net.start()
+    await height_after(net, 2_000)
+    sleeper = net.running()[0]
+    waiting = statuses_to(sleeper)
+    for _ in range(2):
+        net.sleep([sleeper], NIGHT_MS)
+        net.now_ms += 500
+        for status in waiting:
+            await sleeper.handle(status)
+        assert measured_errors_s(net) == [0, 0, 0]
+
+
+async def test_clocks_that_are_set_back_after_a_sleep_are_still_noticed() -> None:
+    net = network(0, 0, 0)
+    net.start()
+    await height_after(net, 2_000)
+    net.sleep(net.running(), NIGHT_MS)
+    for node in net.running()[1:]:
+        node.clock_error_s = -HOUR_S
+    assert await net.run(lambda: measured_errors_s(net) == [HOUR_S, 0, 0])

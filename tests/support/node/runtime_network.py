@@ -60,6 +60,7 @@ class Node:
         self.guard_file = create_records(self.ledger.domain, key.address)
         self.runtime: Runtime | None = None
         self.clock_error_s = 0
+        self.slept_ms = 0  # for how much of the network's time this node's host has slept
         self.inbox: deque[InboxEvent] = deque()
         self.signed: list[tuple[int, Step]] = []  # (height, step) of each signed statement
         self.forks: list[Fork] = []
@@ -78,7 +79,8 @@ class Node:
             mempool_limits=MempoolLimits(),
             disk=self,
             peers=self,
-            now_ms=lambda: self.network.now_ms,
+            now_ms=self.now_ms,
+            since_boot_ms=lambda: self.network.now_ms,
             wall_clock_s=lambda: self.network.genesis.timestamp + self.network.now_ms // 1000 + self.clock_error_s,
             clock_drift_max_s=5,
             recover_senders=_recover_senders,
@@ -91,6 +93,15 @@ class Node:
             if other is not self:
                 for here, there in ((self, other), (other, self)):
                     here.inbox.append(Connected(there.address, _info(there)))
+
+    def now_ms(self) -> int:
+        """The host's monotonic time, which stops while the host sleeps."""
+        return self.network.now_ms - self.slept_ms
+
+    def deadline_ms(self) -> int | None:
+        """When the runtime must be woken, in the network's time."""
+        deadline_ms = None if self.runtime is None else self.runtime.deadline_ms()
+        return None if deadline_ms is None else deadline_ms + self.slept_ms
 
     def stop(self) -> None:
         """Stop the node at once; messages to it are lost."""
@@ -194,12 +205,18 @@ class RuntimeNetwork:
             await asyncio.sleep(0)
         return True
 
+    def sleep(self, nodes: Sequence[Node], duration_ms: int) -> None:
+        """Let time pass without any event, while the hosts of these nodes sleep."""
+        self.now_ms += duration_ms
+        for node in nodes:
+            node.slept_ms += duration_ms
+
     def _deadlines(self) -> list[int]:
-        deadlines = [node.runtime.deadline_ms() for node in self.running() if node.runtime is not None]
+        deadlines = [node.deadline_ms() for node in self.running()]
         return [deadline for deadline in deadlines if deadline is not None]
 
     def _is_due(self, node: Node) -> bool:
-        deadline = None if node.runtime is None else node.runtime.deadline_ms()
+        deadline = node.deadline_ms()
         return deadline is not None and deadline <= self.now_ms
 
     async def submit(self, key: SigningKey, name: str, *arguments: object) -> Transaction:
