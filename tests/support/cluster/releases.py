@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.4.0"
-LAST_COMMIT = "048e37d50af9ec31bbddebe67cd23f630e8fc0e5"
+LAST_RELEASE = "2.5.0"
+LAST_COMMIT = "b7a8ca11e6d7c05c3b363ccecf9ada33efa5eaf7"
 WITHIN_S = 180
 
 
