@@ -150,21 +150,19 @@ def _weights_by_marks(
     id_: Decimal, definition: Definition, slice_rows: int
 ) -> Generator[Statement, Any, Counter[bytes]]:
     """Read all open ballots of an election, and add up the weights of those that have equal marks."""
-    first_from = 'SELECT min("index") FROM ballots WHERE election = $1 AND "index" >= $2'
-    between = (
-        'SELECT answers, sum(weight) FROM ballots WHERE election = $1 AND "index" >= $2 AND "index" < $3 '
-        "AND answers IS NOT NULL GROUP BY answers"
+    query = (
+        'SELECT answers, sum(weight), max("index") FROM (SELECT "index", answers, weight FROM ballots '
+        'WHERE election = $1 AND "index" > $2 ORDER BY "index" LIMIT $3) AS slice GROUP BY answers'
     )
     marks_in = lru_cache(maxsize=slice_rows)(partial(_marks, definition))
     weights = Counter[bytes]()
-    end = 0
-    while True:
-        ((begin,),) = yield Select(first_from, (id_, end))  # skips the gaps that replaced ballots have left
-        if begin is None:
-            return weights
-        end = begin + slice_rows
-        for answers, weight in (yield Select(between, (id_, begin, end))):
-            weights[marks_in(answers)] += int(weight)
+    last_read = -1
+    while groups := (yield Select(query, (id_, last_read, slice_rows))):
+        for answers, weight, last_index in groups:
+            last_read = max(last_read, last_index)
+            if answers is not None:
+                weights[marks_in(answers)] += int(weight)
+    return weights
 
 
 _Terms = Counter[tuple[bytes | None, int]]  # how many more voters there are with these marks and this weight

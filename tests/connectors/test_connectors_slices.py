@@ -1,5 +1,6 @@
 """The mirror handles an election's rows a slice at a time: its memory stays small, and its tables stay the same."""
 
+import asyncio
 import json
 import random
 import tracemalloc
@@ -94,3 +95,33 @@ async def test_the_mirrors_memory_does_not_grow_with_the_length_of_names(
         ((stored_bytes,),) = await database.rows("SELECT sum(length(answers)) FROM ballots")
         assert peak_bytes < stored_bytes / 2
     assert await database.rows("SELECT count(*) FROM replaced_ballots") == [(voters,)]
+
+
+@pytest.mark.parametrize("database", ["postgresql"], indirect=True)
+async def test_a_count_reads_each_row_once_even_if_the_statistics_lack_its_election(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PostgreSQL then expects one row, and may choose a plan that reads the whole election for each slice."""
+    voters = 2000
+    node = LoneNode()
+    node.mine()
+    await mirror(node, database)
+    await database.rows("ALTER TABLE ballots SET (autovacuum_enabled = false)")
+    await database.rows(
+        "INSERT INTO ballots SELECT 7 + n % 2, n, 1, 0, '', '', 0, NULL, '[[0]]', 1, 0, false "
+        "FROM generate_series(1, 100000) AS n"
+    )
+    await database.rows("ANALYZE ballots")  # the statistics know only these two earlier elections
+
+    meeting = Meeting(node).create("open", questions=(ranked(["Ada", "Bo"]),))
+    keys = [voter.to_bytes(32, "big") for voter in range(1, voters + 1)]
+    ballots = [meeting.anew(Record(key, b"", 0, KIND_OPEN, b"\1\0")) for key in keys]
+    assert set(meeting.cast(*ballots)) == {Outcome.ACCEPTED}
+    monkeypatch.setattr(counting, "_slice_rows", lambda _definition: 20)
+    await mirror(node, database)
+
+    query = "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'ballots' AND idx_tup_fetch >= {}"
+    async with asyncio.timeout(60):
+        while not (fetched := await database.rows(query.format(voters))):  # the server reports with a delay
+            await asyncio.sleep(0.05)
+    assert fetched[0][0] < 2 * voters
