@@ -11,6 +11,7 @@ package called `gateway`, `node` or `chain`. The server is installed in an envir
 import contextlib
 import json
 import os
+import re
 import secrets
 import shlex
 import shutil
@@ -90,8 +91,11 @@ class Network:
         # In a folder that others may use too, this token marks the processes that are ours to stop.
         starter = "" if data_dir is None else secrets.token_hex(8)
         self._lifeline: tuple[int, ...] = ()
+        self._temporary = ""
         if data_dir is None:
-            data_dir = self._closing.enter_context(tempfile.TemporaryDirectory(prefix="psephos-"))
+            # Python would delete a TemporaryDirectory at its exit, before the guard has read what to stop.
+            data_dir = self._temporary = tempfile.mkdtemp(prefix="psephos-")
+            self._closing.callback(shutil.rmtree, data_dir, ignore_errors=True)
         self.data_dir = Path(data_dir).absolute()
         self.validators = validators
         self._options = options
@@ -163,9 +167,10 @@ class Network:
     def status(self) -> dict[str, dict[str, Any]]:
         """The rows of `psephos status --json`, by the name of the process."""
         done = self.psephos("status", "--json", "--data-dir", str(self.data_dir), check=False)  # 1 without a quorum
-        if not done.stdout:
+        document = re.search(r"(?ms)\{$.*^\}", done.stdout)  # the server's usercustomize.py may print, too
+        if document is None:
             raise NetworkError(done.stderr)
-        return {row["name"]: row for row in json.loads(done.stdout)["processes"]}
+        return {row["name"]: row for row in json.loads(document[0])["processes"]}
 
     def logs(self, lines: int = 15) -> str:
         """The last lines of each process's log."""
@@ -212,9 +217,10 @@ class Network:
         self.psephos(*self.up_arguments, "--detach", *options)
 
     def _start_guard(self) -> int:
-        """Start a shell that stops the network once a pipe closes, and return our end of that pipe."""
+        """Start a shell that cleans up like `destroy` once a pipe closes, and return our end of that pipe."""
+        script = 'read -r _; "$@" && [ -n "$0" ] && rm -rf -- "$0"'
         guard = subprocess.Popen(  # nosec B603 # a fixed script
-            ["/bin/sh", "-c", 'read -r _; exec "$@"', "sh", *command("down", "--data-dir", str(self.data_dir))],
+            ["/bin/sh", "-c", script, self._temporary, *command("down", "--data-dir", str(self.data_dir))],
             env=self.environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,

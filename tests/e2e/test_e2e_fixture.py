@@ -40,6 +40,16 @@ with Network(sys.argv[1], validators=1) as network:
         sys.stdin.read()  # this child outlives the test
     os._exit(7)
 """
+FORGOTTEN = """
+import gc, sys
+from psephos_client.testing import Network
+
+network = Network(validators=1)
+network.up()
+if sys.argv[1] == "dropped":
+    del network
+    gc.collect()
+"""
 
 
 def processes_in(folder: Path) -> list[psutil.Process]:
@@ -81,6 +91,7 @@ def test_network_stops_even_if_its_test_is_killed_and_leaves_a_child(tmp_path: P
         until(
             lambda: [one.info["cmdline"][2:3] for one in processes_in(tmp_path)] == only_child, 60, "the network ends"
         )
+    assert (tmp_path / "cluster.json").exists(), "a folder that the test has named is kept"
 
 
 @pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "with its group"])
@@ -94,6 +105,24 @@ def test_network_stops_even_if_its_test_is_killed_during_the_start(tmp_path: Pat
         until(is_due, 100, "the start is under way")
         (os.kill if is_alone else os.killpg)(test.pid, 9)
     until(lambda: not processes_in(tmp_path), 180, "all processes have ended")
+
+
+@pytest.mark.parametrize("how", ["kept", "dropped"])
+def test_network_that_is_never_destroyed_ends_with_its_python(tmp_path: Path, how: str) -> None:
+    subprocess.run([sys.executable, "-c", FORGOTTEN, how], env=ENVIRONMENT | {"TMPDIR": str(tmp_path)}, check=True)
+    try:
+        until(lambda: not processes_in(tmp_path), 40, "all processes have ended")
+    finally:
+        for process in processes_in(tmp_path):
+            process.kill()
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_status_is_read_although_the_servers_python_prints(tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text("import atexit\nprint({'a': 1})\natexit.register(print, {'b': 2})\n")
+    with Network(validators=1, environment={"PYTHONPATH": str(tmp_path)}) as network:
+        assert network.status()["gateway"]["state"] == "running"
+    assert not network.data_dir.exists()
 
 
 def test_network_stops_only_what_it_has_started(cluster: Cluster) -> None:
