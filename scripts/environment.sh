@@ -25,6 +25,10 @@ fail() {
     printf 'psephos: %s\n' "$*" >&2
     exit 1
 }
+# Prints a word so that a shell reads it as it is, even if it has quotes.
+quoted() {
+    printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"
+}
 
 case $kind in
     runtime) lock=$root/requirements.lock ;;
@@ -47,13 +51,24 @@ if [ -L "$venv" ] && [ "${stamp#"$root"/}" = "$stamp" ]; then
     [ -x "$venv/bin/python" ] || fail "$venv is a symlink, but not to a virtual environment"
     exit 0
 fi
-version='import sys; print("%d.%d.%d" % sys.version_info[:3])'
+# ask PYTHON EXPRESSION prints the expression's bytes. They take a way of their own, since a usercustomize.py may print.
+ask() {
+    "$1" -c "import os, sys, sysconfig; os.write(3, $2)" 3>&1 >/dev/null 2>&1
+}
+free_threaded='bool(sysconfig.get_config_var("Py_GIL_DISABLED"))' # several of our packages have no wheel for it
+version="b'%d.%d.%d' % sys.version_info[:3] + b' free-threaded' * $free_threaded"
 # Whether PYTHON names another version of Python than .venv has.
 is_another_python() {
-    [ -n "${PYTHON:-}" ] && [ "$("$PYTHON" -c "$version" 2>&1)" != "$("$venv/bin/python" -c "$version" 2>&1)" ]
+    [ -n "${PYTHON:-}" ] && [ "$(ask "$PYTHON" "$version")" != "$(ask "$venv/bin/python" "$version")" ]
 }
 if [ -x "$venv/bin/python" ] && { [ "$stamp" = "$wanted" ] || [ "$stamp" = "$dev" ]; } && ! is_another_python; then
     exit 0
+fi
+
+foreign=$(find "$venv/" -type d ! -user "$(id -u)" 2>/dev/null | head -n 1)
+if [ -n "$foreign" ] && [ ! -w "$foreign" ]; then
+    fail "$foreign belongs to user $(ls -ld "$foreign" | awk '{print $3}'): run this as that user," \
+        "or make .venv yours: sudo chown -R $(id -u):$(id -g) $(quoted "$venv/")"
 fi
 
 needs_docker() {
@@ -71,10 +86,10 @@ oldest=12 needed='3.12 to 3.14'
 if [ "$system" = 'Linux x86_64' ] || [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ]; then
     oldest=11 needed='3.11 to 3.14'
 fi
-supported="import sys; sys.exit(not ((3, $oldest) <= sys.version_info[:2] <= (3, 14)))"
+supported="import sys, sysconfig; sys.exit($free_threaded or not ((3, $oldest) <= sys.version_info[:2] <= (3, 14)))"
 python='' without_venv='' seen=''
 for candidate in ${PYTHON:-python3.11 python3.12 python3.13 python3.14 python3 python}; do
-    found=$("$candidate" -c "$version" 2>/dev/null) || continue
+    found=$(ask "$candidate" "$version") || continue
     if ! "$candidate" -c "$supported" 2>/dev/null; then
         seen="${seen:+$seen, }$candidate is $found"
     elif ! "$candidate" -c 'import venv, ensurepip' 2>/dev/null; then
@@ -91,7 +106,7 @@ if [ -z "$python" ] && uv=$(command -v uv); then
     [ -n "$python${PYTHON:-}" ] || python=">=3.$oldest,<3.15"
 fi
 if [ -z "$python" ] && [ -n "$without_venv" ]; then
-    minor=$("$without_venv" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+    minor=$(ask "$without_venv" 'b"%d.%d" % sys.version_info[:2]')
     fail "$without_venv lacks the venv module: install it (Debian, Ubuntu: apt install python$minor-venv) and run this again."
 fi
 if [ -z "$python" ]; then
@@ -104,9 +119,11 @@ if ! "$venv/bin/python" -c "$supported" 2>/dev/null || ! "$venv/bin/python" -m p
     { [ -n "$stamp" ] && [ "${stamp#"$root"/}" = "$stamp" ]; }; then
     if [ -n "$uv" ]; then
         printf 'psephos: making .venv with %s\n' "$uv"
-        UV_VENV_CLEAR=1 "$uv" venv --no-project --python "$python" "$venv"
+        UV_VENV_CLEAR=1 "$uv" venv --no-project --python "$python" "$venv" &&
+            # A newer uv may choose a free-threaded Python. Only then say "+gil", which an older one does not know.
+            { "$venv/bin/python" -c "$supported" || "$uv" venv --clear --no-project --python "$python+gil" "$venv"; }
     else
-        printf 'psephos: making .venv with %s (%s)\n' "$python" "$("$python" -c "$version")"
+        printf 'psephos: making .venv with %s (%s)\n' "$python" "$(ask "$python" "$version")"
         "$python" -m venv --clear --without-pip "$venv" # install_lock.py adds pip, in less time
     fi || fail "${uv:-$python} could not make $venv: see the message above."
 fi
@@ -134,13 +151,9 @@ if ! rm "$venv/.installed" 2>/dev/null; then
 fi
 
 # Install the project itself: add its folder to sys.path, and write a console script. This needs no build tool.
-site=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
+site=$(ask "$venv/bin/python" 'os.fsencode(sysconfig.get_path("purelib"))')
 printf '%s\n' "$root" "$root/client" > "$site/psephos.pth"
 rm -rf "$site/psephos_checkout-0.dist-info"  # before release 2.0, it named a pytest plugin that is gone
-# Prints a word so that a shell reads it as it is, even if it has quotes.
-quoted() {
-    printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"
-}
 cat > "$venv/bin/psephos" << END
 #!/bin/sh
 unset $not_for_us

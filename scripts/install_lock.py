@@ -40,12 +40,13 @@ WHICH_VERSIONS = (
 )
 # `pip config list` cannot tell the settings of `pip install`: with `quiet` it prints nothing, with `user` it leaves out
 # files, and it sorts the files by their names, not by precedence. So we ask pip's parser, though it is not public.
+# The answer stands between two NUL bytes, since a usercustomize.py may print, too.
 PRINT_SETTINGS = """
 import json
 from pip._internal.commands import create_command
 parser = create_command("install").parser
 parser.config.load()
-print(json.dumps(dict(parser._get_ordered_configuration_items())))
+print("", json.dumps(dict(parser._get_ordered_configuration_items())), "", sep=chr(0))
 """
 
 
@@ -81,7 +82,8 @@ def pip_environment(python: str) -> dict[str, str]:
     asked = subprocess.run([python, "-c", PRINT_SETTINGS], capture_output=True)  # nosec B603 # no shell
     if asked.returncode == 0:  # or else pip reads its files itself, and reports what is wrong with them
         environment = {name: value for name, value in environment.items() if not name.startswith("PIP_")}
-        environment |= {variable_of(name): value for name, value in json.loads(asked.stdout).items()}
+        settings = json.loads(asked.stdout.split(b"\0")[-2])
+        environment |= {variable_of(name): value for name, value in settings.items()}
         environment["PIP_CONFIG_FILE"] = os.devnull
     for name in (*WHERE_TO_INSTALL, *WHICH_VERSIONS):
         environment.pop(variable_of(name), None)

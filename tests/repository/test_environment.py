@@ -1,9 +1,12 @@
 """scripts/environment.sh must reject an unsuitable Python with a clear error, and do nothing if nothing has changed."""
 
 import os
+import platform
+import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 import tomllib
 from pathlib import Path
 
@@ -80,7 +83,7 @@ def test_missing_python_is_reported_in_one_line(checkout: Path) -> None:
 
 
 def test_a_wrong_python_is_named_with_its_version(checkout: Path, tmp_path: Path) -> None:
-    python = fake(tmp_path, 'case "$2" in *print*) echo 3.9.2 ;; *) exit 1 ;; esac')
+    python = fake(tmp_path, 'case "$2" in *write*) echo 3.9.2 >&3 ;; *) exit 1 ;; esac')
     done = run(checkout, python)
     assert done.returncode == 1
     assert f"was not found ({python} is 3.9.2)" in done.stderr
@@ -176,6 +179,63 @@ def test_exactly_the_declared_pythons_are_accepted(checkout: Path, tmp_path: Pat
     tool(checkout, "uname", "echo Linux x86_64")
     declared = SpecifierSet(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"])
     assert ("making .venv" in run(checkout, pretending(tmp_path, (3, minor, 99))).stdout) == (f"3.{minor}" in declared)
+
+
+def free_threaded(folder: Path) -> str:
+    """A Python that claims to be free-threaded."""
+    claim = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1"
+    claim += f"; sysconfig.get_path = lambda _: '{folder}'"  # else a faulty script would install into a real Python
+    return fake(folder, f'[ "$1" = -c ] && exec "{sys.executable}" -c "{claim}; $2"; [ "$2" = pip ]')
+
+
+def test_a_free_threaded_python_does_not_fit(checkout: Path, tmp_path: Path) -> None:
+    python = free_threaded(tmp_path)
+    done = run(checkout, python)
+    assert (done.returncode, done.stdout) == (1, "")
+    assert f"was not found ({python} is {platform.python_version()} free-threaded)" in done.stderr
+
+
+@pytest.mark.slow
+def test_a_free_threaded_environment_is_replaced_and_uv_makes_none(checkout: Path, tmp_path: Path) -> None:
+    (checkout / ".venv/bin").mkdir(parents=True)
+    python = free_threaded(tmp_path)
+    shutil.copy(python, checkout / ".venv/bin")
+    for name in ("python3.11", "python3.12", "python3.13", "python3.14", "python3", "python"):
+        tool(checkout, name, "exit 1")
+    venv = shlex.quote(str(checkout / ".venv"))
+    with_gil = f'"{sys.executable}" -m venv --clear --without-pip {venv}'
+    tool(checkout, "uv", f'case "$*" in *+gil*) {with_gil} ;; venv*) cp "{python}" {venv}/bin ;; esac')
+    done = run(checkout, "")
+    assert done.stdout.endswith("/uv\npsephos: .venv is ready\n"), done.stderr
+    assert (checkout / ".venv/pyvenv.cfg").exists()
+
+
+@pytest.mark.slow
+def test_a_python_that_prints_is_understood(checkout: Path, tmp_path: Path) -> None:
+    """A usercustomize.py runs in the Python that makes .venv, and a sitecustomize.py also in .venv."""
+    prints = "import atexit; print('hello', end=''); atexit.register(print, 'bye')\n"
+    python = fake(tmp_path, f'echo hello; "{sys.executable}" "$@" && echo bye')
+    assert f"({platform.python_version()})\n" in run(checkout, python).stdout
+    assert run(checkout, python).stdout == "", "it is the same Python, so .venv stays"
+    (site,) = checkout.glob(".venv/lib/*/site-packages")
+    (site / "prints.pth").write_text(prints)
+    (site / "psephos.pth").unlink()
+    (checkout / "requirements.lock").write_text("# another\n")
+    done = run(checkout, python)
+    assert (done.returncode, (site / "psephos.pth").exists()) == (0, True), done.stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be two users")
+def test_another_users_environment_is_named() -> None:
+    with tempfile.TemporaryDirectory() as folder:  # other users cannot enter `tmp_path`
+        checkout = small_checkout(Path(folder))
+        (checkout / ".venv/lib").mkdir(parents=True)
+        for path in (checkout, checkout / ".venv"):
+            os.chown(path, 12345, 12345)
+        script = ["sh", str(checkout / "scripts/environment.sh")]
+        done = subprocess.run(script, user=12345, group=12345, cwd=folder, capture_output=True, text=True)
+    assert f"{checkout}/.venv/lib belongs to user root: " in done.stderr
+    assert done.stderr.endswith(f"sudo chown -R 12345:12345 '{checkout}/.venv/'\n")
 
 
 def pretending(folder: Path, version: tuple[int, int, int]) -> str:

@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import sys
 import venv
 from pathlib import Path
 
@@ -64,3 +65,12 @@ def test_uv_gets_the_settings_of_pip_and_pip_takes_over_with_hashes(tmp_path: Pa
         "SSL_CERT_FILE": "ours.pem",
     }
     assert {name: variables.get(name) for name in expected} == expected
+
+
+def test_pips_settings_are_read_although_its_python_prints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sitecustomize.py").write_text("import atexit; print('hello', end=''); atexit.register(print, 'bye')")
+    (tmp_path / "pip.conf").write_text("[global]\nretries = 17\n")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "pip.conf"))
+    monkeypatch.delenv("PIP_RETRIES", raising=False)
+    assert install_lock.pip_environment(sys.executable)["PIP_RETRIES"] == "17"
