@@ -3,6 +3,7 @@
 Its arguments are a gateway's URL, `threads` or `tasks`, and their number. Its input has two lines: the bodies of the
 calls as JSON, and an empty one when the clock starts. It answers the first with an empty line, and the second with a
 row for each call: when it began and ended, how many of its votes are confirmed, and why the others are not.
+Each answer stands between two NUL bytes, since a usercustomize.py may print, too.
 It uses only the public methods of the client, so it also runs with that of another release.
 """
 
@@ -91,7 +92,7 @@ def main(url: str, way: str, callers: str) -> None:
 
 
 def _say(line: str) -> None:
-    sys.stdout.write(line + "\n")
+    sys.stdout.write(f"\0{line}\0\n")
     sys.stdout.flush()
 
 

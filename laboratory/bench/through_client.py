@@ -73,6 +73,7 @@ class ClientLoad(Load):
     async def _read_line(self) -> bytes:
         assert self._process is not None
         assert self._process.stdout is not None
-        if not (line := await self._process.stdout.readline()):
-            raise CommandError("the process that runs psephos-client has ended early")
-        return line
+        async for line in self._process.stdout:
+            if line.endswith(b"\0\n"):
+                return line.split(b"\0")[-2]
+        raise CommandError("the process that runs psephos-client has ended early")

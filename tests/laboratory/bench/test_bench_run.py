@@ -365,7 +365,12 @@ def test_bench_says_that_it_needs_the_client(
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("way", ["threads", "tasks"])
-def test_votes_through_the_client_are_counted_and_its_cpu_time_is_apart(way: str, tmp_path: Path) -> None:
+def test_votes_through_the_client_are_counted_and_its_cpu_time_is_apart(
+    way: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prints = f"import sys\nif sys.orig_argv[-2] == {way!r}: print('the Python of the client prints', 'this', sep='\\n')"
+    (tmp_path / "sitecustomize.py").write_text(prints)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     options = ("--through", way, "--count", "400", "--clients", "16", "--validators", "1", "--json")
     done = psephos("votes", *options, "--scratch", str(tmp_path))
     assert done.returncode == 0, done.stderr
