@@ -52,6 +52,7 @@ from gateway.messages.bodies import Body, invalid_body
 from gateway.messages.problems import ID_BYTES_MAX, Problem
 from gateway.messages.responses import Method
 from gateway.messages.texts import TEXTS_SCHEMA, check_texts
+from gateway.messages.timestamps import quote_time
 from light.checking.identifiers import (
     ADDRESS_PATTERN,
     HASH_PATTERN,
@@ -519,8 +520,9 @@ class ElectionBody(_Asked):
 
     @model_validator(mode="after")
     def _check_consistency(self) -> "ElectionBody":
-        if self.closes_at and self.closes_at <= (self.opens_at or 0):
-            raise ValueError(f"'closes_at' ({self.closes_at}) is not after 'opens_at' ({self.opens_at})")
+        if self.closes_at and self.opens_at and self.closes_at <= self.opens_at:
+            opening = quote_time(self.opens_at)
+            raise ValueError(f"'closes_at' ({quote_time(self.closes_at)}) is not after 'opens_at' ({opening})")
         if (self.options is None) == (self.questions is None):
             raise ValueError("give either 'options' or 'questions'")
         if self.questions is not None and not self.model_fields_set.isdisjoint(_SHORT_FORM):

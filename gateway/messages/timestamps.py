@@ -12,3 +12,8 @@ def format_time(seconds: float) -> str:
     moment = datetime.fromtimestamp(rest, UTC)
     year = moment.year + _CYCLE_YEARS * int(cycles)
     return format(year, "04" if year <= 9999 else "+07") + moment.isoformat()[4:].replace("+00:00", "Z")
+
+
+def quote_time(seconds: int) -> str:
+    """A time for a refusal: the number that requests and responses have, and its date."""
+    return f"{seconds} = {format_time(seconds)}"

@@ -29,11 +29,11 @@ from gateway.messages.problems import (
     Unavailable,
     election_exists,
     key_mismatch,
-    not_valid,
     refused,
 )
 from gateway.messages.requests import ElectionBody, RollBody
 from gateway.messages.texts import NO_TRUSTEES, UNEQUAL_WEIGHTS
+from gateway.messages.timestamps import quote_time
 from gateway.outbox.entry import Entry, require_responsive_disk
 from gateway.service import Gateway
 from gateway.votes.views import location_view
@@ -107,8 +107,10 @@ async def _create(
     with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
         if await elections.reread(id_) is not None:
             return await _existing(gateway, body, definition, caller), False  # in doubt, this raises NoValidator
-        if body.closes_at and body.closes_at <= gateway.follower.now_s():
-            raise not_valid("closes_at", body.closes_at, "a time in the future")
+        now_s = int(gateway.follower.now_s())
+        if body.closes_at and body.closes_at <= now_s:
+            times = f"given: {quote_time(body.closes_at)}; this gateway's time: {quote_time(now_s)}"
+            raise Invalid("not-valid", f"closes_at: expected a time in the future ({times}).")
         if (version := await gateway.chain.rules_version()) > NEWEST:
             raise Unavailable("no-validator", f"This gateway could not serve a new election: {UnknownRules(version)}.")
     call = create_call(id_, definition)
@@ -210,8 +212,9 @@ async def extend(
     election = await _own(gateway, id_, caller, "vote")
     if election.state > ElectionState.OPEN:
         raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
-    if not 0 < election.stored.closes_at <= closes_at:
-        raise _refusal(gateway, election, Refusal.of_error("EndNotLater", id_, election.stored.closes_at))
+    end = election.stored.closes_at
+    if not 0 < end <= closes_at:
+        raise _refusal(gateway, election, Refusal.of_error("EndNotLater", id_, quote_time(end) if end else 0))
     entry = await _send(gateway, election, election_call("extend", id_, closes_at), wait_s)
     if entry.refusal is not None:
         raise _refusal(gateway, await gateway.elections.require(id_), entry.refusal)

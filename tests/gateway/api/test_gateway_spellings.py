@@ -2,6 +2,7 @@
 
 import time
 import uuid
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -159,13 +160,23 @@ async def test_election_that_has_already_ended_is_not_created(network: Network) 
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "Board", "options": ["Ada", "Grace"]}
         tomorrow = int(time.time()) + 86_400
+        past = "1700000000 = 2023-11-14T22:13:20Z"
+        future = f"{tomorrow} = {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(tomorrow))}"
         for times, words in (
-            ({"closes_at": 1_700_000_000}, "closes_at: expected a time in the future"),
-            ({"closes_at": tomorrow, "opens_at": tomorrow}, f"'closes_at' ({tomorrow}) is not after"),
+            ({"closes_at": 1_700_000_000}, f"closes_at: expected a time in the future (given: {past}; this gateway's"),
+            ({"closes_at": 1_700_000_000, "opens_at": tomorrow}, f"({past}) is not after 'opens_at' ({future})"),
+            ({"closes_at": tomorrow, "opens_at": tomorrow}, f"'closes_at' ({future}) is not after"),
         ):
             refused = await api.post("/api/elections", election | times, Prefer="wait=0")
             assert refused.status_code == 422
+            assert refused.json()["code"] == "not-valid"
             assert words in refused.json()["detail"]
+        detail = (await api.post("/api/elections", election | {"closes_at": 1})).json()["detail"]
+        told = datetime.fromisoformat(detail.rpartition(" = ")[2].removesuffix(")."))
+        assert tomorrow - 86_400 <= told.timestamp() <= time.time()
+        await api.post("/api/elections", election | {"closes_at": tomorrow}, Prefer="wait=20")
+        refused = await api.post("/api/elections/1/extend", {"closes_at": 1_700_000_000})
+        assert f"can only be moved later; it is {future}" in refused.json()["detail"]
 
 
 async def test_get_endpoints_also_answer_head(network: Network) -> None:
