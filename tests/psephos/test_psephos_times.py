@@ -1,12 +1,13 @@
 """An option's time is one moment, or it is refused."""
 
+import os
 import time
 from collections.abc import Iterator
 
 import pytest
 
 from chain.errors import CommandError
-from psephos.commands.election.times import parse_time
+from psephos.commands.election.times import date_text, parse_time
 
 
 @pytest.fixture(autouse=True)
@@ -34,3 +35,17 @@ def test_a_time_at_which_the_clocks_change_needs_its_zone(text: str) -> None:
     with pytest.raises(CommandError, match="clocks change"):
         parse_time("--closes", text, 0)
     assert parse_time("--closes", f"{text}+01:00", 0) - parse_time("--closes", f"{text}+02:00", 0) == 3600
+
+
+@pytest.mark.parametrize(
+    ("zone", "text"),
+    [
+        ("CST-8", "2021-03-02 01:00:00 CST (UTC+08:00)"),
+        ("CST6", "2021-03-01 11:00:00 CST (UTC-06:00)"),
+        ("IST-5:30", "2021-03-01 22:30:00 IST (UTC+05:30)"),
+    ],
+)
+def test_a_printed_time_has_its_offset(zone: str, text: str) -> None:
+    os.environ["TZ"] = zone  # `_in_berlin` restores it
+    time.tzset()
+    assert date_text(1_614_618_000) == text

@@ -31,7 +31,10 @@ def parse_time(option: str, text: str, now: float) -> int:
 
 
 def date_text(timestamp: int | None) -> str:
-    """A Unix time as local time with its zone."""
-    if timestamp and timestamp >> 37:  # `datetime` ends with the year 9999, and an election may end later
+    """A Unix time as local time with its zone, and with the offset, since "CST" is both Shanghai's and Chicago's."""
+    if not timestamp:
+        return "none"
+    if timestamp >> 37:  # `datetime` ends with the year 9999, and an election may end later
         return format_time(timestamp)
-    return datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z") if timestamp else "none"
+    moment = datetime.fromtimestamp(timestamp).astimezone()
+    return f"{moment:%Y-%m-%d %H:%M:%S %Z} (UTC{moment.isoformat()[19:]})"
