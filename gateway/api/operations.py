@@ -50,9 +50,9 @@ def in_path(name: str, pattern: str, example: str, text: str) -> Parameter:
     return Parameter(name, {"type": "string", "pattern": pattern}, example, text, required=True, where="path")
 
 
-def number_or_name(name: str, pattern: str, example: str, text: str) -> Parameter:
+def number_or_name(name: str, pattern: str, example: str, text: str, **bounds: int) -> Parameter:
     """Declare a parameter in the path that may also be a number, since responses show it as one."""
-    forms = [{"type": "integer", "minimum": 0}, {"type": "string", "pattern": pattern}]
+    forms = [{"type": "integer", "minimum": 0, **bounds}, {"type": "string", "pattern": pattern}]
     return Parameter(name, {"anyOf": forms}, example, text, required=True, where="path")
 
 

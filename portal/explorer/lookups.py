@@ -39,9 +39,8 @@ _LIMIT = number("limit", (1, 60), 25, "maximum number of blocks to return")
 _EMPTY = Parameter("empty", {"type": "string", "enum": ["show", "skip"]}, "skip", "`skip` leaves out empty blocks")
 _ADDRESS = in_path("address", ADDRESS_PATTERN, ADDRESS, "0x and 40 hex digits")
 _BLOCK_EXPECTED = "a block's height (decimal or 0x hex) or its hash"
-_BLOCK = number_or_name(
-    "block", f"^([0-9]{{1,9}}|0[xX][0-9a-fA-F]{{1,8}}|{HASH_PATTERN[1:-1]})$", "1207", _BLOCK_EXPECTED
-)
+_BLOCK_PATTERN = f"^([0-9]{{1,9}}|0[xX][0-9a-fA-F]{{1,8}}|{HASH_PATTERN[1:-1]})$"
+_BLOCK = number_or_name("block", _BLOCK_PATTERN, "1207", _BLOCK_EXPECTED, maximum=HEIGHT_MAX)
 _FIRST = number("first", (0, HEIGHT_MAX), 0, "index of the first transaction to show")
 _FIRST_BALLOT = number("first", (0, HEIGHT_MAX), 0, "position of the first ballot to show, from 0")
 _HASH = in_path("hash", HASH_PATTERN, HASH, "the transaction's hash")

@@ -20,7 +20,7 @@ from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.following.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
 from portal.explorer import responses
-from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
+from portal.explorer.lookups import EXPLORER, HEIGHT_MAX, TRANSACTION_PRICE
 from serving.admission.fairness import FairLock
 from serving.admission.rate_limit import RateLimiter
 from serving.admission.reads import take_slot
@@ -35,7 +35,8 @@ DRAWINGS_PER_S = 4.0
 DRAWINGS_BURST = 80
 
 _PATTERN = "^([0-9]{1,9}|pending)$"
-_HEIGHT = number_or_name("height", _PATTERN, "pending", "a block's height, or `pending` for the height in progress")
+_EXPECTED = "a block's height, or `pending` for the height in progress"
+_HEIGHT = number_or_name("height", _PATTERN, "pending", _EXPECTED, maximum=HEIGHT_MAX)
 
 
 class Drawings:

@@ -12,7 +12,7 @@ from gateway.api.operations import adapter_of
 from gateway.config import ApiKeyConfig, ElectionsConfig
 from portal.explorer import lookups
 from portal.explorer.responses import BlockPage
-from tests.support.gateway.network import Caller, Network, key_for, until
+from tests.support.gateway.network import OPERATIONS, Caller, Network, key_for, until
 
 
 async def anchored(api: Caller) -> str:
@@ -76,6 +76,22 @@ async def test_block_and_its_proof_are_found_by_height_and_hash(network: Network
         alone = (await api.get(f"/api/transactions/{vote['transaction_hash']}")).json()
         assert {name: alone[name] for name in shown} == shown
         assert alone["block"]["height"] == vote["block_number"]
+
+
+async def test_the_largest_documented_numbers_in_paths_are_taken(network: Network) -> None:
+    largest = {
+        operation.path: form.get("maximum")
+        for operation in OPERATIONS
+        for parameter in operation.parameters
+        for form in parameter.schema.get("anyOf", [parameter.schema])
+        if parameter.where == "path" and form.get("type") == "integer"
+    }
+    assert {most for path, most in largest.items() if path.startswith("/log/")} == {None}, "ids of elections stay large"
+    heights = {path.partition("{")[0]: most for path, most in largest.items() if not path.startswith("/log/")}
+    assert heights == {"/api/blocks/": 999_999_999, "/api/traces/": 999_999_999}
+    async with network.gateway() as (_, api):
+        for path, most in heights.items():
+            assert (await api.get(f"{path}{most}")).json()["code"] == "unknown-block"
 
 
 async def test_unknown_ids_get_404_or_no_search_hits(network: Network) -> None:
