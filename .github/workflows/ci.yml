@@ -20,6 +20,8 @@ jobs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - id: list
         run: echo "parts=$(bash .ci/run --list | jq --raw-input . | jq --slurp --compact-output .)" >> "$GITHUB_OUTPUT"
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
 import pytest
+import yaml  # type: ignore[import-untyped]
 from packaging.requirements import Requirement
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -100,3 +101,10 @@ def test_each_exception_of_the_security_linter_says_why() -> None:
     for pattern in configuration["assert_used"]["skips"]:
         found = list(ROOT.glob(pattern.removeprefix("*")))
         assert any("assert " in path.read_text() for path in found), f"{pattern} excuses nothing"
+
+
+def test_no_checkout_of_a_workflow_keeps_its_token() -> None:
+    workflows = [yaml.safe_load(path.read_text()) for path in ROOT.glob(".github/workflows/*")]
+    steps = [step for workflow in workflows for job in workflow["jobs"].values() for step in job["steps"]]
+    checkouts = [step for step in steps if step.get("uses", "").startswith("actions/checkout@")]
+    assert {step.get("with", {}).get("persist-credentials") for step in checkouts} == {False}
