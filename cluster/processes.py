@@ -26,7 +26,7 @@ from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Proces
 from cluster.ownership import Home, works_in, works_in_twin_of
 from cluster.ports import describe_pids, listeners, port_is_free
 from cluster.program import program
-from serving.disk.files import SHARED, delete, make_folder, write_atomically
+from serving.disk.files import SHARED, delete, describe_owner, make_folder, write_atomically
 from serving.text.shell import shell_word
 
 log = logging.getLogger(__name__)
@@ -113,11 +113,13 @@ def send(identity: ProcessIdentity, number: signal.Signals) -> None:
     """Signal the process, and its process group if it leads one. Does nothing if the process has ended."""
     if state_of(identity) == "stopped":
         return
-    with contextlib.suppress(ProcessLookupError):
-        if os.getpgid(identity.pid) == identity.pid:
-            os.killpg(identity.pid, number)
-        else:
-            os.kill(identity.pid, number)
+    with contextlib.suppress(ProcessLookupError, psutil.NoSuchProcess):
+        kill = os.killpg if os.getpgid(identity.pid) == identity.pid else os.kill
+        try:
+            kill(identity.pid, number)
+        except PermissionError:
+            owner = psutil.Process(identity.pid).username()
+            raise CommandError(f"process {identity.pid} belongs to user {owner}: run this as that user") from None
 
 
 def environment(folder: Path) -> dict[str, str]:
@@ -282,6 +284,17 @@ class ProcessTable(Control):
                     f"{self.data_dir} is a copy, and is not running: its ports lead to the original, whose "
                     f"{process.name} has the pid {pid}. Give the original's folder as --data-dir"
                 )
+
+    def check_owner(self, network: NetworkLayout) -> None:
+        """Raise CommandError if another user has left a file that we cannot read, or a folder that we cannot change."""
+        for name in ("run", "logs", *(process.name for process in network)):
+            for path in (self.data_dir / name, *(self.data_dir / name).rglob("*")):
+                is_usable = os.access(path, os.W_OK if path.is_dir() else os.R_OK)
+                if not is_usable and path.exists() and path.stat().st_uid != os.geteuid():
+                    raise CommandError(
+                        f"{describe_owner(path)}: run this as that user. Or run {self.command_line('down')} as that "
+                        f"user, and then `sudo chown -R {os.geteuid()}:{os.getegid()} {shell_word(self.data_dir)}`"
+                    )
 
     def _pid_in_original(self, process: Process) -> int | None:
         found = self._read_run_file(process.name)

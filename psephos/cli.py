@@ -16,10 +16,12 @@ import textwrap
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from importlib import import_module
+from pathlib import Path
 
 from chain.errors import CommandError, OperatorError, describe
 from psephos.helpers.variables import warnings_about
 from psephos.parser import Parser
+from serving.disk.files import describe_owner
 from serving.process.interrupts import run_interruptibly
 from serving.process.logs import EARLY_WARNINGS
 from serving.process.outputs import outlive_outputs
@@ -189,12 +191,11 @@ def _report_errors(command: str, words: Sequence[str], loading: AbstractContextM
     except BrokenPipeError:  # the reader, such as `head`, has seen enough
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes once more when it exits
         return 141  # as a shell reports SIGPIPE
-    except PermissionError as error:
-        advice = "Run the command as the owner of that path, or use another folder"
-        _warn([f"no permission to access {error.filename}. {advice}"])
-        return 1
     except (OperatorError, OSError) as error:
         first, *others = error.args if isinstance(error, CommandError) else [describe(error)]
+        if isinstance(error, PermissionError) and error.filename:
+            owner = describe_owner(Path(str(error.filename)))
+            first = f"no permission to access {error.filename}: {owner}. Run this as that user, or use another folder"
         for line in (f"psephos: {first}", *others):
             print(printable(without_passwords(line)), file=sys.stderr)
         return getattr(error, "exit_code", 1)

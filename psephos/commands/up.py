@@ -79,6 +79,7 @@ def _run(options: argparse.Namespace, table: ProcessTable, network: NetworkLayou
             f"{COMMANDS[strange[0].kind]} --config …`"
         )
     else:
+        table.check_owner(network)
         check_formats(table.data_dir, network)
     with sole_supervisor(table):  # before any option stops a process, which may be another supervisor's
         if not is_new:

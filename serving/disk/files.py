@@ -167,3 +167,12 @@ def exists(path: Path) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     return True
+
+
+def describe_owner(path: Path) -> str:
+    """Say whose `path` is. If it is missing or hidden, say that of the nearest folder above it. Raises OSError."""
+    seen = next(one for one in (path, *path.absolute().parents) if os.path.exists(one))
+    try:
+        return f"{seen} belongs to user {seen.owner()}"
+    except KeyError:  # a user without a name, as in a container
+        return f"{seen} belongs to user {seen.stat().st_uid}"
