@@ -285,16 +285,19 @@ class ProcessTable(Control):
                     f"{process.name} has the pid {pid}. Give the original's folder as --data-dir"
                 )
 
-    def check_owner(self, network: NetworkLayout) -> None:
-        """Raise CommandError if another user has left a file that we cannot read, or a folder that we cannot change."""
-        for name in ("run", "logs", *(process.name for process in network)):
-            for path in (self.data_dir / name, *(self.data_dir / name).rglob("*")):
-                is_usable = os.access(path, os.W_OK if path.is_dir() else os.R_OK)
-                if not is_usable and path.exists() and path.stat().st_uid != os.geteuid():
-                    raise CommandError(
-                        f"{describe_owner(path)}: run this as that user. Or run {self.command_line('down')} as that "
-                        f"user, and then `sudo chown -R {os.geteuid()}:{os.getegid()} {shell_word(self.data_dir)}`"
-                    )
+    def check_owner(self, processes: Iterable[Process]) -> None:
+        """Raise CommandError if another user has left these processes a file or a folder that they cannot use."""
+        paths = [self.data_dir / "run", self.data_dir / "logs"]
+        for process in processes:
+            paths += [self._run_file(process.name), self.log_file(process.name), self.folder(process)]
+            paths += [path for path in self.folder(process).rglob("*") if "lost+found" not in path.parts]
+        for path in paths:
+            is_usable = os.access(path, os.W_OK if os.path.isdir(path) else os.R_OK)
+            if not is_usable and os.path.exists(path) and path.stat().st_uid != os.geteuid():
+                raise CommandError(
+                    f"{describe_owner(path)}. To take the network over, run {self.command_line('down')} as that "
+                    f"user, and then `sudo chown -R {os.geteuid()}:{os.getegid()} {shell_word(self.data_dir)}`"
+                )
 
     def _pid_in_original(self, process: Process) -> int | None:
         found = self._read_run_file(process.name)

@@ -195,7 +195,8 @@ def _report_errors(command: str, words: Sequence[str], loading: AbstractContextM
         first, *others = error.args if isinstance(error, CommandError) else [describe(error)]
         if isinstance(error, PermissionError) and error.filename:
             owner = describe_owner(Path(str(error.filename)))
-            first = f"no permission to access {error.filename}: {owner}. Run this as that user, or use another folder"
+            advice = "Check its permissions, run this as its owner, or use another folder"
+            first = f"no permission to access {error.filename}: {owner}. {advice}"
         for line in (f"psephos: {first}", *others):
             print(printable(without_passwords(line)), file=sys.stderr)
         return getattr(error, "exit_code", 1)

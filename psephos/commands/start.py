@@ -27,7 +27,7 @@ def run(options: argparse.Namespace) -> int:
     running = table.alive(process.name)
     if running is not None:
         raise CommandError(table.advice_for(process.name) or f"{process.name} runs already (pid {running.pid})")
-    table.check_owner(network)
+    table.check_owner([process])
     check_formats(table.data_dir, [process])
     identity = table.start(process)
     wait_for_start(table, [process], lambda health: health.is_serving, START_TIMEOUT_S)

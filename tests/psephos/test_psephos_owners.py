@@ -49,11 +49,11 @@ def refusal(capsys: pytest.CaptureFixture[str], command: str, data: Path) -> str
 
 
 @pytest.mark.parametrize("command", ["up --detach", "start validator-1"])
-@pytest.mark.parametrize("left", ["validator-1/guard", "gateway", "run"])
+@pytest.mark.parametrize("left", ["validator-1/guard", "validator-1", "run"])
 def test_roots_files_are_named(data: Path, capsys: pytest.CaptureFixture[str], command: str, left: str) -> None:
     if left == "run":
         (data / left).mkdir()
-    elif left != "gateway":
+    elif left != "validator-1":
         (data / left).touch(0o600)
     os.chown(data / left, 0, 0)
     said = refusal(capsys, command, data)
@@ -61,8 +61,13 @@ def test_roots_files_are_named(data: Path, capsys: pytest.CaptureFixture[str], c
     assert f"`sudo chown -R {USER}:0 {data}`" in said
 
 
-def test_a_configuration_that_root_has_edited_is_no_obstacle(data: Path) -> None:
+def test_what_root_leaves_in_a_working_network_is_no_obstacle(data: Path) -> None:
+    """Root has edited a configuration, mounted a volume, and rotated a log."""
     os.chown(data / "validator-1/node.toml", 0, 0)
+    (data / "validator-1/lost+found").mkdir(0o700)
+    (data / "logs").mkdir(exist_ok=True)
+    os.chown(data / "logs", USER, USER)
+    (data / "logs/gateway.log.1.gz").touch(0o600)
     with as_user():
         ProcessTable(data).check_owner(require(data))
 
@@ -81,4 +86,4 @@ def test_the_owner_of_a_closed_folder_is_named(
     data: Path, capsys: pytest.CaptureFixture[str], owner: int, name: str
 ) -> None:
     os.chown(data, owner, owner)
-    assert f"{data}/cluster.json: {data} belongs to user {name}. Run this as" in refusal(capsys, "down", data)
+    assert f"{data}/cluster.json: {data} belongs to user {name}. Check its" in refusal(capsys, "down", data)
