@@ -167,7 +167,7 @@ class Network:
     def status(self) -> dict[str, dict[str, Any]]:
         """The rows of `psephos status --json`, by the name of the process."""
         done = self.psephos("status", "--json", "--data-dir", str(self.data_dir), check=False)  # 1 without a quorum
-        document = re.search(r"(?ms)\{$.*^\}", done.stdout)  # the server's usercustomize.py may print, too
+        document = re.search(r"(?ms)\{$.*?^\}", done.stdout)  # the server's usercustomize.py may print, too
         if document is None:
             raise NetworkError(done.stderr)
         return {row["name"]: row for row in json.loads(document[0])["processes"]}
@@ -218,7 +218,8 @@ class Network:
 
     def _start_guard(self) -> int:
         """Start a shell that cleans up like `destroy` once a pipe closes, and return our end of that pipe."""
-        script = 'read -r _; "$@" && [ -n "$0" ] && rm -rf -- "$0"'
+        # "$@" is `psephos down`, which fails if no network was made. "$0" is the temporary folder, or empty.
+        script = 'read -r _; "$@" || [ ! -e "$0/cluster.json" ] && [ -n "$0" ] && rm -rf -- "$0"'
         guard = subprocess.Popen(  # nosec B603 # a fixed script
             ["/bin/sh", "-c", script, self._temporary, *command("down", "--data-dir", str(self.data_dir))],
             env=self.environment,

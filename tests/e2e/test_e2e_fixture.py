@@ -118,6 +118,14 @@ def test_network_that_is_never_destroyed_ends_with_its_python(tmp_path: Path, ho
     assert list(tmp_path.iterdir()) == []
 
 
+def test_network_that_fails_to_start_leaves_no_folder(tmp_path: Path) -> None:
+    script = "from psephos_client.testing import Network; Network(options=['--nonsense']).up()"
+    environment = ENVIRONMENT | {"TMPDIR": str(tmp_path)}
+    done = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=False)
+    assert "NetworkError" in done.stderr
+    until(lambda: not list(tmp_path.iterdir()), 40, "the folder is deleted")
+
+
 def test_status_is_read_although_the_servers_python_prints(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text("import atexit\nprint({'a': 1})\natexit.register(print, {'b': 2})\n")
     with Network(validators=1, environment={"PYTHONPATH": str(tmp_path)}) as network:
