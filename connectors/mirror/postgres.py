@@ -39,7 +39,8 @@ IDLE_S_MIN = 60.0  # the server ends a transaction that idles for this long, or 
 _BEGIN = (
     f"BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL search_path = {SCHEMA}; SET LOCAL lock_timeout = '5s'; "
     "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '{idle_s:.0f}s'; "
-    # If its statistics lack a new election, the server may otherwise read and sort all its ballots for each slice.
+    # The server must read a slice of ballots by the primary key. If its statistics lack a new election, it may prefer
+    # to read and sort all of that election's ballots for each slice.
     "SET LOCAL enable_sort = off"
 )
 _ENCODINGS = ("UTF8", "SQL_ASCII")  # only these can store every text; SQL_ASCII keeps the bytes that it is given

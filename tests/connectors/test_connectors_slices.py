@@ -121,7 +121,9 @@ async def test_a_count_reads_each_row_once_even_if_the_statistics_lack_its_elect
     await mirror(node, database)
 
     query = "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'ballots' AND idx_tup_fetch >= {}"
+    fetched: list[tuple[int]] = []
     async with asyncio.timeout(60):
-        while not (fetched := await database.rows(query.format(voters))):  # the server reports with a delay
+        while not fetched:  # the server reports with a delay
             await asyncio.sleep(0.05)
+            fetched = await database.rows(query.format(voters))
     assert fetched[0][0] < 2 * voters
