@@ -23,6 +23,7 @@ from chain.transaction import Transaction
 from laboratory.plan import Plan
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import DiskFailed, MachineStorage, SimDisk
+from laboratory.sim.faults import ISOLATED_PROPOSERS
 from laboratory.sim.foundation import RUN_KEYS, Foundation
 from laboratory.sim.invariants import BrokenInvariant, InvariantChecker
 from laboratory.sim.network import SimNetwork, SimPeers
@@ -515,7 +516,8 @@ class SimProcess:
         """Check that a node with a stale sign guard signs only at heights above those of its forgotten signatures.
 
         Before it signs, the node hears from quorum - 1 peers. The check applies only if any such group of peers is
-        certain to include a validator that holds one of the forgotten signatures.
+        certain to include a validator that holds one of the forgotten signatures. That peer's echo of the signature
+        must also arrive before its STATUS, as it does over TCP. So no fault of the plan may drop single messages.
         """
         world = self._world
         engine = self.runtime.engine
@@ -528,7 +530,8 @@ class SimProcess:
         enough = len(validators) - quorum(len(validators)) + 1 + byzantine_count
         is_safe = engine.guard is not None and all(each.height <= engine.guard.floor for each in unknown)
         is_safe |= any(world.foundation.domain.is_above_recovery(each.height) for each in unknown)  # needs more peers
-        if len(unknown) >= enough and not is_safe and world.network.link_quality.keeps_order:
+        gets_echoes = world.network.link_quality.keeps_order and ISOLATED_PROPOSERS not in world.plan.kinds
+        if len(unknown) >= enough and not is_safe and gets_echoes:
             raise BrokenInvariant(
                 "an old guard is found out", f"{self.machine.name} signs {statement} after {unknown[0]}"
             )

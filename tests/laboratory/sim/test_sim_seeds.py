@@ -25,6 +25,14 @@ def test_seeds_hold_every_invariant(first: int) -> None:
         _check_seed(seed)
 
 
+@pytest.mark.slow
+def test_a_stale_guard_is_not_blamed_for_echoes_that_a_fault_has_dropped() -> None:
+    """This seed's `lonely-proposers` drops each echo of a forgotten COMMIT, and delivers the STATUS behind it."""
+    seed = 954_140_631
+    assert {"stale-guard", "lonely-proposers"} <= generate_plan(seed).kinds
+    _check_seed(seed)
+
+
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_regression_seeds_hold_every_invariant(seed: int) -> None:
     """These seeds found bugs when the simulator did not yet change validators, so the test omits validator changes."""
