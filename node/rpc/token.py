@@ -22,7 +22,7 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
     try:
         claims = jwt.decode(
             header.removeprefix(SCHEME).strip(),
-            secret,
+            jwt.Key.from_secret(secret),  # not `Key.load`, which refuses random bytes that happen to look like a key
             algorithms=["HS256"],
             # We check `iat` and `exp` below, because PyJWT rejects an `iat` even one second in the future.
             options={"verify_iat": False, "verify_exp": False, "verify_nbf": False, "verify_aud": False},

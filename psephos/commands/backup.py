@@ -96,7 +96,8 @@ def _snapshot(config: NodeConfig) -> Iterator[dict[bytes, bytes]]:
     if not operators.url_file.is_file():
         raise CommandError(f"there is no {operators.url_file}, so {config.name} does not run: start it first")
     url = operators.url_file.read_text().strip()
-    token = jwt.encode({"iat": int(time.time())}, read_secret(operators.jwt_secret, "the operators' secret"), "HS256")
+    key = jwt.Key.from_secret(read_secret(operators.jwt_secret, "the operators' secret"))
+    token = jwt.encode({"iat": int(time.time())}, key, "HS256")
     pieces = msgpack.Unpacker(max_buffer_size=0)  # no limit, as one value may be a whole block
     try:
         with httpx.stream(

@@ -76,6 +76,15 @@ def test_every_dependency_has_a_lower_bound() -> None:
             assert {">=", "=="} & {bound.operator for bound in Requirement(text).specifier}, text
 
 
+@pytest.mark.parametrize(
+    ("name", "version"), [("httpx", "1.0.dev6"), ("httpx", "1.0"), ("pydantic", "3.0"), ("pyjwt", "3.0")]
+)
+def test_an_installation_without_the_locks_takes_no_release_that_would_break_us(name: str, version: str) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    (need,) = (one for one in map(Requirement, project["dependencies"]) if one.name == name)
+    assert not need.specifier.contains(version, prereleases=True)
+
+
 def test_every_locked_package_is_pinned_by_hash() -> None:
     for kind, least in (("", 30), ("-dev", 30), ("-docs", 10), ("-installer", 1)):
         name = f"requirements{kind}.lock"

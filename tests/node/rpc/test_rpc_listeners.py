@@ -1,6 +1,8 @@
 """Access to a listener: tokens as in geth, namespaces, host names, limits on connections, and slow senders."""
 
 import asyncio
+import base64
+import hmac
 import json
 import math
 import os
@@ -31,7 +33,7 @@ OPERATORS_METHODS = ["txpool_inspect", "txpool_content", "debug_getRawHeader"]  
 
 
 def token(secret: bytes = SECRET, algorithm: str = "HS256", **claims: Any) -> str:
-    return "Bearer " + jwt.encode(claims, secret, algorithm=algorithm)
+    return "Bearer " + jwt.encode(claims, jwt.Key.from_secret(secret, algorithm))
 
 
 # -- tokens ------------------------------------------------------------------------------------------------------
@@ -69,6 +71,18 @@ def test_token_issued_near_the_current_time_is_accepted(offset: int) -> None:
 def test_invalid_token_is_refused_with_a_reason(header: str | None, reason: str) -> None:
     with pytest.raises(BadToken, match=reason):
         check_token(header, SECRET, now_s=NOW_S)
+
+
+@pytest.mark.parametrize("secret", [SECRET, b"ssh-rsa ".ljust(32, b"A")], ids=["usual", "looks like a public key"])
+def test_a_token_that_is_made_without_pyjwt_is_accepted(secret: bytes) -> None:
+    """As RFC 7515, appendix A.1, makes it: the secret's bytes are the key of the HMAC."""
+
+    def encoded(part: bytes) -> bytes:
+        return base64.urlsafe_b64encode(part).rstrip(b"=")
+
+    signed = encoded(b'{"alg":"HS256","typ":"JWT"}') + b"." + encoded(b'{"iat":%d}' % NOW_S)
+    signature = encoded(hmac.digest(secret, signed, "sha256"))
+    check_token(f"Bearer {signed.decode()}.{signature.decode()}", secret, now_s=NOW_S)
 
 
 @pytest.mark.slow

@@ -51,7 +51,7 @@ ANCHOR_CALL = ("Anchors", "anchor", bytes(31) + b"\1", bytes(32), 4, "sha256")  
 
 def make_token(secret: bytes, *, now_s: float) -> str:
     """A token issued at `now_s`."""
-    return jwt.encode({"iat": int(now_s)}, secret, algorithm="HS256")
+    return jwt.encode({"iat": int(now_s)}, jwt.Key.from_secret(secret))
 
 
 class MemoryDatabase:
