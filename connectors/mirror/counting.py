@@ -7,6 +7,7 @@ The column `answers` repeats the name of each option that is ranked or scored, s
 of 368 kB. Rows are therefore written and read a slice at a time, and only their marks are kept beyond a slice.
 """
 
+import hashlib
 import json
 from collections import Counter
 from collections.abc import Generator, Sequence
@@ -154,14 +155,18 @@ def _weights_by_marks(
         'SELECT answers, sum(weight), max("index") FROM (SELECT "index", answers, weight FROM ballots '
         'WHERE election = $1 AND "index" > $2 ORDER BY "index" LIMIT $3) AS slice GROUP BY answers'
     )
-    marks_in = lru_cache(maxsize=slice_rows)(partial(_marks, definition))
+    marks_by_hash: dict[bytes, bytes] = {}  # equal answers recur in many slices, but may be too long to keep
     weights = Counter[bytes]()
     last_read = -1
     while groups := (yield Select(query, (id_, last_read, slice_rows))):
         for answers, weight, last_index in groups:
             last_read = max(last_read, last_index)
-            if answers is not None:
-                weights[marks_in(answers)] += int(weight)
+            if answers is None:
+                continue
+            answers_hash = hashlib.sha256(answers.encode()).digest()
+            if answers_hash not in marks_by_hash:
+                marks_by_hash[answers_hash] = _marks(definition, answers)
+            weights[marks_by_hash[answers_hash]] += int(weight)
     return weights
 
 

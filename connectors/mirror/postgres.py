@@ -43,6 +43,10 @@ _BEGIN = (
     # to read and sort all of that election's ballots for each slice.
     "SET LOCAL enable_sort = off"
 )
+# With `enable_sort = off`, a query that must sort seems so costly that the server compiles it (JIT) each time it runs.
+# A user's trigger may have such a query. PostgreSQL 10 has no JIT, and refuses the setting.
+_NO_JIT = "; SET LOCAL jit = off"
+_JIT_SINCE_VERSION = 11
 _ENCODINGS = ("UTF8", "SQL_ASCII")  # only these can store every text; SQL_ASCII keeps the bytes that it is given
 _ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 # The parameters of a URL that asyncpg or the server understands. asyncpg would send any other to the server as a
@@ -176,10 +180,12 @@ class PostgresStore:
         limit_s = self._response_s.get(work, RESPONSE_S)
         if connection is None or connection.is_closed():
             raise StoreUnavailable("the connection to PostgreSQL has ended")
+        begin = _BEGIN.format(idle_s=max(limit_s, IDLE_S_MIN))  # a transaction idles while the mirror counts
+        if connection.get_server_version().major >= _JIT_SINCE_VERSION:
+            begin += _NO_JIT
         try:
             async with asyncio.timeout(limit_s):
-                # The transaction idles while the mirror counts an election.
-                await connection.execute(_BEGIN.format(idle_s=max(limit_s, IDLE_S_MIN)))
+                await connection.execute(begin)
                 self._unfinished = await connection.fetchrow("SELECT pg_backend_pid(), now()")
                 yield connection
                 await connection.execute("COMMIT")

@@ -5,8 +5,11 @@ import json
 import random
 import tracemalloc
 from pathlib import Path
+from unittest.mock import Mock
 
+import asyncpg
 import pytest
+from asyncpg.types import ServerVersion
 
 from chain.contracts.elections.records import Outcome, Record
 from chain.election.content import KIND_OPEN, KIND_SEALED
@@ -127,3 +130,46 @@ async def test_a_count_reads_each_row_once_even_if_the_statistics_lack_its_elect
             await asyncio.sleep(0.05)
             fetched = await database.rows(query.format(voters))
     assert fetched[0][0] < 2 * voters
+
+
+async def test_a_count_parses_equal_answers_once_even_if_they_are_in_different_slices(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rankings = [b"\1\2\3", b"\1\3\2", b"\2\1\3", b"\2\3\1", b"\3\1\2"]
+    node = LoneNode()
+    meeting = Meeting(node).create("open", questions=(ranked(["Άννα", "Βασίλης", "Γιώργος"]),))
+    ballots = [
+        meeting.anew(Record(voter.to_bytes(32, "big"), b"", 0, KIND_OPEN, ranks))
+        for voter, ranks in enumerate(rankings * 4, 1)
+    ]
+    assert set(meeting.cast(*ballots)) == {Outcome.ACCEPTED}
+    parse = Mock(wraps=counting._marks)
+    monkeypatch.setattr(counting, "_marks", parse)
+    monkeypatch.setattr(counting, "_slice_rows", lambda _definition: 2)
+    await mirror(node, database)
+    assert parse.call_count == len(rankings)
+
+
+@pytest.mark.parametrize("database", ["postgresql"], indirect=True)
+@pytest.mark.parametrize(("major", "jit"), [(10, "on"), (11, "off")])
+async def test_a_users_trigger_runs_without_jit_and_an_old_server_is_not_given_that_setting(
+    database: Database, monkeypatch: pytest.MonkeyPatch, major: int, jit: str
+) -> None:
+    """The setting that keeps a count from sorting would start the JIT. The server here only claims to be old."""
+    monkeypatch.setattr(asyncpg.Connection, "get_server_version", lambda _: ServerVersion(major, 0, 0, "final", 0))
+    node = LoneNode()
+    node.mine()
+    await mirror(node, database)
+    ((name,),) = await database.rows("SELECT current_database()")
+    await database.rows(f"ALTER DATABASE {name} SET jit = on")
+    await database.rows("CREATE TABLE seen (jit text)")
+    await database.rows(
+        "CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS "
+        "$$ BEGIN INSERT INTO seen VALUES (current_setting('jit')); RETURN NEW; END $$"
+    )
+    await database.rows("CREATE TRIGGER note AFTER INSERT ON ballots FOR EACH ROW EXECUTE FUNCTION note()")
+
+    meeting = Meeting(node).create("open", questions=(ranked(["Ada", "Bo"]),))
+    assert meeting.cast(meeting.anew(Record(b"\1" * 32, b"", 0, KIND_OPEN, b"\1\0"))) == [Outcome.ACCEPTED]
+    await mirror(node, database)
+    assert await database.rows("SELECT jit FROM seen") == [(jit,)]
