@@ -321,7 +321,12 @@ class ProcessTable(Control):
         return self._poll_state(self.recorded(name))
 
     def command_line(self, words: str) -> str:
-        """The command `psephos WORDS` for this data directory, in backquotes, to show to the user."""
+        """The command `psephos WORDS` for this data directory, in backquotes, to show to the user.
+
+        While the gateway is open to the LAN, `up` gets `--lan`. Without that option, it would close the gateway.
+        """
+        if words.split()[0] == "up" and os.path.exists(self.data_dir / "gateway" / ENVIRONMENT_FILE):
+            words += " --lan"
         is_default = self.data_dir == Path("data").resolve()
         return f"`{program()} {words}{'' if is_default else ' --data-dir ' + shell_word(self.data_dir)}`"
 

@@ -111,13 +111,18 @@ class Supervisor:
         *,
         ready_timeout_s: float,
         admin_key: str = "",
+        has_closed_lan: bool = False,
     ) -> None:
-        """`admin_key` is an API key to show to the user. It is empty if other machines cannot reach the gateway."""
+        """`admin_key` is an API key to show to the user. It is empty if other machines cannot reach the gateway.
+
+        `has_closed_lan` says that other machines could reach the gateway until this start.
+        """
         self.network = network
         self.table = table
         self.console = console
         self.ready_timeout_s = ready_timeout_s
         self.admin_key = admin_key
+        self.has_closed_lan = has_closed_lan
         self.prober = Prober()
         self._states: dict[str, State] = {}
 
@@ -129,6 +134,7 @@ class Supervisor:
         """
         interrupts = Interrupts()
         with interrupts.installed(), contextlib.closing(self.prober):
+            self._warn_of_closed_lan(detach)  # at once, since this start may fail, and the next one cannot know
             adopted = self._adopt()
             try:
                 self._start(interrupts)
@@ -309,10 +315,20 @@ class Supervisor:
             welcome.print_copyable(self.console, "and count them", welcome.results_line(gateway, DEMO_ELECTION))
         data_dir = self.table.data_dir
         self.console.print(f"\nlogs: {data_dir / 'logs'}, or {self.table.command_line('logs -f')}", soft_wrap=True)
+        self._warn_of_closed_lan(detach)  # again, since the lines above fill a terminal
         if detach:
             self._say(f"stop: {self.table.command_line('down')}")
         else:
             self._say(f"Ctrl-C stops everything; {self.table.command_line('up')} resumes this network.\n")
+
+    def _warn_of_closed_lan(self, detach: bool) -> None:
+        if not self.has_closed_lan:
+            return
+        self._say(WARNING, "without --lan, the gateway is now closed to phones: addresses on printed slips do not work")
+        if detach:
+            self._say(f"  to open it again: {self.table.command_line('up --detach --lan')}")
+        else:
+            self._say(f"  to open it again: Ctrl-C, then {self.table.command_line('up --lan')}")
 
     def _observe(self) -> dict[str, State]:
         """Look at every process, and print what changed since the last time."""

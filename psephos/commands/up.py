@@ -85,9 +85,16 @@ def _run(options: argparse.Namespace, table: ProcessTable, network: NetworkLayou
         if not is_new:
             network = _apply_options(options, network, table)
             console.print(f"resuming the network in {table.data_dir}: chain {network.chain_id}", soft_wrap=True)
-        key = _set_lan_access(network, table, wanted=options.lan)
+        key, has_changed = _set_lan_access(network, table, wanted=options.lan)
         with own_foreground():
-            supervisor = Supervisor(network, table, console, ready_timeout_s=options.ready_timeout_s, admin_key=key)
+            supervisor = Supervisor(
+                network,
+                table,
+                console,
+                ready_timeout_s=options.ready_timeout_s,
+                admin_key=key,
+                has_closed_lan=has_changed and not options.lan,
+            )
             return supervisor.run(detach=options.detach)
 
 
@@ -99,20 +106,23 @@ def _check_may_restart(table: ProcessTable, processes: Iterable[Process]) -> Non
         )
 
 
-def _set_lan_access(network: NetworkLayout, table: ProcessTable, *, wanted: bool) -> str:
-    """Set whether other machines can reach the gateway. Returns the API key if they can, else an empty string."""
+def _set_lan_access(network: NetworkLayout, table: ProcessTable, *, wanted: bool) -> tuple[str, bool]:
+    """Set whether other machines can reach the gateway.
+
+    Returns the API key if they can, else an empty string; and whether the gateway's settings have changed.
+    """
     gateway = network.gateway
     if gateway is None:
         if wanted:
             raise CommandError("--lan needs a gateway, but this network has none")
-        return ""
+        return "", False
     folder = table.folder(gateway)
     if wanted or environment(folder):
         _check_may_restart(table, [gateway])
     key, changed = open_gateway(folder, gateway) if wanted else ("", close_gateway(folder))
     if changed:
         table.stop([gateway.name])  # a running gateway still has its old settings
-    return key
+    return key, changed
 
 
 def _check_genesis(options: argparse.Namespace, table: ProcessTable) -> None:

@@ -1,6 +1,7 @@
 """Tests `psephos up` as a user would run it: start, kill, resume, Ctrl-C, and its messages when it cannot start."""
 
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -191,3 +192,49 @@ def test_every_subcommand_has_help(cluster: Cluster) -> None:
     for verb in shlex.split("up down status init keys genesis kill start pause resume chaos node bootnode gateway"):
         assert verb in overview
         assert "--help" in cluster.psephos(verb, "--help").stdout
+
+
+def test_advice_keeps_the_gateway_open_to_the_lan_and_a_start_that_closes_it_says_so(
+    cluster: Cluster, foreground: Foreground
+) -> None:
+    closed = "the gateway is now closed to phones"
+    cluster.validators = 1
+
+    def run_in_foreground(*options: str) -> str:
+        up = foreground(*options)
+        until(lambda: is_up(cluster) or up.poll() is not None, 90, "psephos up introduces itself")
+        up.send_signal(signal.SIGINT)
+        assert up.wait(40) == 0, told(cluster)
+        return told(cluster)
+
+    def run_detached(*options: str) -> str:
+        return cluster.psephos(*cluster.up_arguments, "--detach", *options).stdout
+
+    printed = run_in_foreground("--lan")
+    assert re.search(r"`.*psephos up --lan --data-dir .*` resumes this network", printed)
+    assert closed not in printed
+    assert (
+        "psephos up --lan --data-dir"
+        in cluster.psephos("status", "--data-dir", str(cluster.data_dir), check=False).stdout
+    )
+
+    last_lines = run_in_foreground().partition("\nlogs: ")[2]
+    assert closed in last_lines
+    assert re.search(r"to open it again: Ctrl-C, then `.*psephos up --lan --data-dir", last_lines)
+    assert re.search(r"`.*psephos up --data-dir .*` resumes this network", last_lines)
+    assert "--lan" not in run_detached(), "the gateway was closed already"
+
+    assert closed not in run_detached("--lan")
+    last_lines = run_detached().partition("\nlogs: ")[2]
+    assert closed in last_lines
+    assert re.search(r"to open it again: `.*psephos up --detach --lan --data-dir", last_lines)
+
+
+def test_a_start_that_fails_still_says_that_it_has_closed_the_gateway(cluster: Cluster) -> None:
+    cluster.validators = 1
+    cluster.up("--lan")
+    cluster.verb("down")
+    with socket.create_server(("127.0.0.1", cluster.first_port + 1)):
+        refused = cluster.psephos(*cluster.up_arguments, check=False)
+    assert refused.returncode == 1
+    assert "the gateway is now closed to phones" in refused.stdout
