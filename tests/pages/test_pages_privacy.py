@@ -5,7 +5,17 @@ from playwright.sync_api import Route, expect
 
 from tests.support.cluster.processes import Cluster
 from tests.support.pages.browser import OpenPage
-from tests.support.pages.election_pages import COUNTED, SLOW_MS, cast_by_http, confirm, create, page_of, vote
+from tests.support.pages.election_pages import (
+    COUNTED,
+    SLOW_MS,
+    cast_by_http,
+    confirm,
+    create,
+    links_of,
+    page_of,
+    submit,
+    vote,
+)
 
 pytestmark = pytest.mark.pages
 
@@ -48,3 +58,26 @@ def test_the_result_sheet_says_why_a_download_is_missing(network: Cluster, open_
     expect(page.get_by_role("link", name="Download")).to_have_count(0)
     page.get_by_role("button", name="Count all ballots here").click()
     expect(page.get_by_text("could not be checked: This gateway gives the ballots only to")).to_be_visible()
+
+
+@pytest.mark.parametrize("secret", [True, False])
+def test_ending_a_secret_election_with_too_few_ballots_gets_a_warning(
+    network: Cluster, open_page: OpenPage, secret: bool
+) -> None:
+    page = open_page(f"{network.gateway_url}/elections/new")
+    submit(page, "Which tree?", ["ash", "elm"], 2, secret=secret, ballots_min=2)
+    links = links_of(page, 2)
+    page.goto(page_of(links[0], "/manage"))
+    for total, link in enumerate(links, 1):
+        voter = open_page(link)
+        vote(voter, "ash")
+        expect(page.locator("#facts")).to_contain_text(f"{total} of 2 voters", timeout=SLOW_MS)
+        page.get_by_role("button", name="End voting now").click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog).to_contain_text("Nobody can vote afterwards")
+        if secret and total == 1:
+            expect(dialog).to_contain_text("has 1 ballot, but needs at least 2. Unless enough ballots are still on")
+            expect(dialog.get_by_role("button", name="Yes, end it")).to_be_enabled()
+        else:
+            expect(dialog).not_to_contain_text("no result")
+        dialog.get_by_role("button", name="Back").click()

@@ -64,6 +64,7 @@ let slips = [] // made on this page
 let voted = null
 let wantsVoted = false,
   notVoted = 0,
+  total = 0,
   end = 0,
   isFinal = false,
   mayChange = false,
@@ -290,6 +291,7 @@ async function read() {
     paper ??= await paperOf(id)
     const isVoting = election.state === 'open' || election.state === 'scheduled'
     end = election.closes_at ?? 0
+    total = results.total
     say('title', election.title)
     const tags = h('span', {}, stateTag(election), ' ', deliveryTag(results))
     show('facts', fact('State', tags), fact('Have voted', turnoutOf(election, results)))
@@ -345,10 +347,20 @@ byId('extend').onclick = () => {
     [['New end', time]],
   )
 }
-byId('close').onclick = () =>
-  confirmed('End voting now?', 'Nobody can vote afterwards. This cannot be undone.', 'Yes, end it for everybody', () =>
-    call('close', {}, 'Voting is over.'),
+byId('close').onclick = () => {
+  const least = paper.definition.ballots_min // only a secret election has a minimum
+  const warning =
+    total < least
+      ? `This secret election has ${counted(total, 'ballot')}, but needs at least ${count(least)}. ` +
+        'Unless enough ballots are still on their way, there will be no result. '
+      : ''
+  confirmed(
+    'End voting now?',
+    `${warning}Nobody can vote afterwards. This cannot be undone.`,
+    'Yes, end it for everybody',
+    () => call('close', {}, 'Voting is over.'),
   )
+}
 byId('cancel').onclick = () =>
   confirmed(
     'Cancel the election?',
