@@ -21,6 +21,7 @@ from serving.text.encoding import encoding_of
 LINE_CHARS_MAX = 16 << 20
 ARRAY_BYTES_MAX = 1 << 30
 FORMAT_BY_SUFFIX = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "json", ".csv": "csv", ".tsv": "csv"}
+_WORKBOOK_STARTS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1")  # .xlsx and .ods are ZIP archives; then .xls
 _SEPARATOR_LINE = re.compile(r"sep=([,;\t|])(?:\r\n?|\n)")  # tells Excel the delimiter of the lines below
 
 
@@ -46,7 +47,10 @@ class LeafFile:
         if kind != "csv" and (self.column, self.header, self.delimiter) != (None, None, None):
             raise CommandError("--column, --header and --delimiter are only for CSV")
         with open(self.path, "rb") as file:
-            encoding = self.encoding or encoding_of(file.peek(2))
+            start = file.peek(8)
+            if start.startswith(_WORKBOOK_STARTS):
+                raise CommandError(f'{self.path} looks like a workbook. Save it as "CSV UTF-8", and give that file')
+            encoding = self.encoding or encoding_of(start)
             if encoding.lower() in ("utf-8", "utf8"):
                 encoding = "utf-8-sig"  # removes a byte order mark, which is not part of the first product
             try:

@@ -2,6 +2,7 @@
 
 import json
 import tracemalloc
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from psephos.cli import main
 from psephos.healthcheck import endpoint
 from psephos.helpers.gatewayclient import read_api_key
 from serving.settings import ConfigError, load_genesis
+from tests.support.cluster.organiser import in_process
 from tests.support.readers.outside_checkers import ask_javascript, ask_pages, ask_python
 
 ACCOUNT, SECRET = "ab" * 20, "5ec2e7"
@@ -92,3 +94,19 @@ def test_all_checkers_get_past_a_huge_field_with_little_memory(tmp_path: Path) -
     _, peak_bytes = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak_bytes < 8 * file.stat().st_size
+
+
+@pytest.mark.parametrize("encoding", ["", "--encoding latin-1", "--encoding utf-16-le"])
+def test_a_workbook_is_to_be_saved_as_csv(tmp_path: Path, encoding: str) -> None:
+    with zipfile.ZipFile(tmp_path / "list.xlsx", "w", zipfile.ZIP_DEFLATED) as workbook:
+        workbook.writestr("xl/worksheets/sheet1.xml", "<worksheet/>")
+    (tmp_path / "list.xls").write_bytes(bytes.fromhex("d0cf11e0a1b11ae1").ljust(512, b"\0"))
+    for name in ("list.xlsx", "list.xls"):
+        printed = in_process(None, "merkle", "build", str(tmp_path / name), *encoding.split(), code=1)
+        assert f'{name} looks like a workbook. Save it as "CSV UTF-8"' in printed
+        assert "--encoding" not in printed
+
+
+def test_a_text_is_read_even_if_it_is_named_like_a_workbook(tmp_path: Path) -> None:
+    (tmp_path / "list.xls").write_text("PK-1\nPK-2\n")
+    assert "2 leaves" in in_process(None, "merkle", "build", str(tmp_path / "list.xls"))
