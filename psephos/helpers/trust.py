@@ -9,9 +9,11 @@ from chain.domain import Domain
 from chain.errors import CommandError
 from chain.genesis import domain_of
 from light.checking.product import ProductReceipt, TreeProof, parse_any
-from light.checking.receipt import DOCUMENT_BYTES_MAX
+from light.checking.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt
 from serving.settings import load_genesis
 from serving.text.encoding import read_utf8
+
+_RECORD_START = b"PSEPHOS\0"  # an election's record is a tar file, which begins with the name of its first entry
 
 
 def add_trust_options(parser: argparse.ArgumentParser) -> None:
@@ -37,14 +39,22 @@ def parse_hash(text: str, option: str) -> bytes:
 
 
 def read_document(path: Path) -> bytes:
-    """Read a document, truncating it if it is too large. The path `-` means standard input. Raises CommandError."""
+    """Read a document, truncating it if it is too large. The path `-` means standard input.
+
+    Raises CommandError if the file cannot be read, and InvalidReceipt if it begins as an election's record does.
+    """
     try:
         if str(path) == "-":
-            return read_utf8(sys.stdin.buffer, DOCUMENT_BYTES_MAX)
-        with open(path, "rb") as file:
-            return read_utf8(file, DOCUMENT_BYTES_MAX)
+            content = read_utf8(sys.stdin.buffer, DOCUMENT_BYTES_MAX)
+        else:
+            with open(path, "rb") as file:
+                content = read_utf8(file, DOCUMENT_BYTES_MAX)
     except OSError as error:
         raise CommandError(f"{path} cannot be read: {error.strerror or error}") from None
+    if content.startswith(_RECORD_START):
+        advice = "it looks like an election's record, not a receipt. Check it with `psephos election verify`"
+        raise InvalidReceipt("the kind of file", advice)
+    return content
 
 
 def trusted_domain(options: argparse.Namespace, chain_id: int | None) -> Domain | None:

@@ -128,3 +128,16 @@ def test_a_gateways_failure_is_no_verdict(
     page.unroute("**/api/network")
     page.get_by_role("button", name="Try again").click()
     expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
+
+
+def test_an_elections_record_is_not_called_damaged(network: Cluster, open_page: OpenPage) -> None:
+    record = network.http.get(f"{network.gateway_url}/api/elections/1/record").raise_for_status().content
+    page = open_page(f"{network.gateway_url}/check")
+    for content in (record, record.ljust(17 * MEBIBYTE, b"\0")):
+        assert verdict_on(page, content) == "Not valid"
+        expect(page.locator("#verdict")).to_contain_text("looks like an election’s record")
+        expect(page.locator("#verdict")).to_contain_text("psephos election verify")
+        expect(page.locator("#verdict")).not_to_contain_text("damaged")
+        page.reload()
+    assert verdict_on(page, b"PSEPHOS, but no record") == "Not valid"
+    expect(page.locator("#verdict")).to_contain_text("incomplete or damaged")

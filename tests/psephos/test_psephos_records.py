@@ -25,6 +25,7 @@ from psephos.commands.election import verify as verification
 from tests.support.chain.belenios import ask_belenios
 from tests.support.chain.meeting import BLANK, NO, YES, Meeting, counts_in, entries_of, run_helper, verify
 from tests.support.chain.next_rules import knowing_rules
+from tests.support.cluster.organiser import in_process
 from tests.support.node.lone_node import LoneNode
 
 WEIGHTS = (1 << 30, 20, 3, 4, 5, 600, 7)
@@ -264,3 +265,20 @@ async def test_encrypt_says_why_it_makes_no_ballot(tmp_path: Path, monkeypatch: 
     meeting.id = 2
     file.write_bytes(await meeting.create("open").record())
     refused("neither secret nor has codes")
+
+
+async def test_the_commands_for_receipts_send_a_record_to_election_verify(tmp_path: Path) -> None:
+    meeting, _ = hold(kinds="open")
+    trust = meeting.genesis_option(tmp_path)
+    file = tmp_path / "record.tar"
+    file.write_bytes(await meeting.record())
+    printed = in_process(None, "verify", str(file), *trust, code=1)
+    assert "The document is not valid" in printed
+    assert "looks like an election's record" in printed
+    assert "damaged" not in printed
+    assert "`psephos election verify`" in printed
+    assert "`psephos election verify`" in in_process(None, "verify", str(file), "--json", *trust, code=1)
+    assert "`psephos election verify`" in in_process(None, "merkle", "verify", str(file), code=1)
+
+    file.write_bytes(b"PSEPHOS, but no record")
+    assert "incomplete or damaged" in in_process(None, "verify", str(file), *trust, code=1)

@@ -13,6 +13,8 @@ const NOT_VALID = { tone: 'bad', title: 'Not valid' }
 const NO_VERDICT = { tone: 'warn', title: 'No verdict' }
 const UNREADABLE =
   'The file is incomplete or damaged, so it cannot be checked. This says nothing about the record itself.'
+const RECORD_START = 'PSEPHOS\0' // an election's record is a tar file, which begins with the name of its first entry
+const RECORD_ADVICE = 'The file looks like an election’s record. Check it with the command “psephos election verify”.'
 const MAKER_CAVEAT = 'This alone does not prove who made the products: whoever may use a gateway can anchor any number.'
 const COLLUSION_CAVEAT =
   'One risk remains: enough former validators together could forge a receipt. ' +
@@ -80,6 +82,12 @@ function notesOn(documents) {
   ]
 }
 
+/** What to say about a file that is no document. @param {ArrayBuffer} content */
+function adviceOn(content) {
+  const start = String.fromCharCode(...new Uint8Array(content.slice(0, RECORD_START.length)))
+  return start === RECORD_START ? RECORD_ADVICE : UNREADABLE
+}
+
 /** @param {File[]} files - A receipt and, optionally, the publication of its block.
  * @param {ArrayBuffer[]} contents @param {Genesis} genesis */
 function judge(files, contents, { hash, recoveries }) {
@@ -97,7 +105,7 @@ function judge(files, contents, { hash, recoveries }) {
     verdict = error instanceof NoVerdict ? NO_VERDICT : NOT_VALID
     const { message } = /** @type {Error} */ (error)
     lines.push(h('li', { class: verdict.tone }, `${message.charAt(0).toUpperCase()}${message.slice(1)}.`))
-    if (documents.length < files.length) lines.push(h('li', { class: 'bad' }, UNREADABLE))
+    if (documents.length < files.length) lines.push(h('li', { class: 'bad' }, adviceOn(contents[documents.length])))
   }
   show(
     'verdict',
