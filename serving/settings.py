@@ -142,10 +142,12 @@ def load_settings(model: type[Model], path: Path) -> Model:
     try:
         document: dict[str, Any] = tomllib.loads(as_utf8(path.read_bytes()).decode())
     except FileNotFoundError:
+        missing = f"there is no configuration file {path}. First check the path"
         if os.path.ismount(path.parent):
-            raise ConfigError(f"there is no configuration file {path}. {LOST_VOLUME}") from None
+            raise ConfigError(f"{missing}. {LOST_VOLUME}") from None
         raise ConfigError(
-            f"there is no configuration file {path}. If it was lost, restore it; 'psephos init' makes a new network"
+            f"{missing}: by default, each process's folder is in data/. "
+            "If the file was lost, restore it; 'psephos init' makes a new network"
         ) from None
     except OSError as error:
         raise ConfigError(f"cannot read the configuration file {path}: {error.strerror}") from None

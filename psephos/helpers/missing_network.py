@@ -16,7 +16,7 @@ _WAYS = {"gateway": "URL", "rpc": "URL", "genesis": "FILE"}  # the options that 
 
 def advice_without_network(options: argparse.Namespace) -> str:
     """Say what to do instead, with options of this command. It never advises a second network beside compose's."""
-    missing = f"{options.data_dir} holds no network"
+    missing = f"{options.data_dir.absolute()} holds no network"
     ways = " ".join(f"--{name} {value}" for name, value in _WAYS.items() if _lacks(options, name))
     if options.command == "api-key":
         return f"{missing}: leave --data-dir out, and add the lines that the command then prints to each gateway.toml"

@@ -75,3 +75,19 @@ def test_network_of_other_hosts_is_not_told_to_come_up_here(tmp_path: Path) -> N
     assert ProcessTable(tmp_path).advice(network, network.of_kind("validator")) == [
         "this network's processes are not run from here: see to them on validator-1"
     ]
+
+
+def test_in_the_wrong_folder_the_full_path_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert f"{Path.cwd() / 'data'} holds no network yet" in in_process(None, "status", code=1)
+
+
+@pytest.mark.parametrize("words", ["backup b1 --node", "restore b1 --node", "guard show"])
+@pytest.mark.parametrize("folder", ["validator-1", "/no-validator-1"], ids=["in a plain folder", "in a mount point"])
+def test_a_wrong_path_is_suspected_before_a_loss(
+    words: str, folder: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    printed = in_process(None, *words.split(), folder, code=1)
+    assert printed.index("check the path") < printed.index("restore it")

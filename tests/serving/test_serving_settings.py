@@ -127,7 +127,7 @@ def test_configuration_errors_never_quote_a_password_in_a_url(tmp_path: Path, pa
 
 
 def test_unreadable_configuration_file_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"no configuration file .*none\.toml\. If it was lost, restore it"):
+    with pytest.raises(ConfigError, match=r"no configuration file .*none\.toml\. First check the path.* restore it"):
         load_settings(Example, tmp_path / "none.toml")
     with pytest.raises(ConfigError, match=r"cannot read .*: Is a directory"):
         load_settings(Example, tmp_path)
