@@ -106,6 +106,32 @@ def test_receipts_are_fetched_and_checked(network: Cluster, folder: Path) -> Non
     assert run_block(receipts + products, network, folder).count("The document is valid.") == 3
 
 
+def test_a_local_network_is_copied_and_put_back(tmp_path: Path) -> None:
+    pack, restore = blocks_under("A network from `make up`")
+    checkout = tmp_path / "checkout"
+    checkout.mkdir()
+    cluster = Cluster(checkout / "data", validators=1)
+    election = Organiser(cluster, 1)
+
+    def start_and_vote(voter: str) -> None:
+        cluster.up()
+        ballot = {"voter_id": voter, "choice": 0, "transaction_id": voter}
+        until(lambda: election.vote(**ballot).status_code == 200, COUNTED_S, "the ballot is final")
+
+    try:
+        start_and_vote("before the copy")
+        cluster.verb("down")
+        run_block(pack, cluster, checkout)
+        assert (tmp_path / "psephos-data.tgz").stat().st_mode & 0o777 == 0o600
+        start_and_vote("after the copy")
+        cluster.verb("down")
+        run_block(restore, cluster, checkout)
+        start_and_vote("after the restore")
+        assert election.results()["total"] == 2
+    finally:
+        cluster.destroy()
+
+
 def test_the_chain_is_mirrored(network: Cluster, folder: Path) -> None:
     (block,) = blocks_under("The chain in SQL")
     for line in block.splitlines():
