@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.5.0"
-LAST_COMMIT = "b7a8ca11e6d7c05c3b363ccecf9ada33efa5eaf7"
+LAST_RELEASE = "2.5.1"
+LAST_COMMIT = "d1c0a365adb91040874db07ec1008398e100b8d2"
 WITHIN_S = 180
 
 
