@@ -146,7 +146,7 @@ def load_settings(model: type[Model], path: Path) -> Model:
         if os.path.ismount(path.parent):
             raise ConfigError(f"{missing}. {LOST_VOLUME}") from None
         raise ConfigError(
-            f"{missing}: by default, each process's folder is in data/. "
+            f"{missing}: after 'psephos up', each process's folder is in data/. "
             "If the file was lost, restore it; 'psephos init' makes a new network"
         ) from None
     except OSError as error:

@@ -44,12 +44,12 @@ class LeafFile:
         of an invalid leaf.
         """
         kind = self.format or FORMAT_BY_SUFFIX.get(self.path.suffix.lower(), "lines")
-        if kind != "csv" and (self.column, self.header, self.delimiter) != (None, None, None):
-            raise CommandError("--column, --header and --delimiter are only for CSV")
         with open(self.path, "rb") as file:
             start = file.peek(8)
             if start.startswith(_WORKBOOK_STARTS):
-                raise CommandError(f'{self.path} looks like a workbook. Save it as "CSV UTF-8", and give that file')
+                raise CommandError(f'{self.path} looks like a workbook or a ZIP file. Save the list as "CSV UTF-8"')
+            if kind != "csv" and (self.column, self.header, self.delimiter) != (None, None, None):
+                raise CommandError("--column, --header and --delimiter are only for CSV")
             encoding = self.encoding or encoding_of(start)
             if encoding.lower() in ("utf-8", "utf8"):
                 encoding = "utf-8-sig"  # removes a byte order mark, which is not part of the first product

@@ -53,7 +53,7 @@ def read_document(path: Path) -> bytes:
         raise CommandError(f"{path} cannot be read: {error.strerror or error}") from None
     if content.startswith(_RECORD_START):
         advice = "it looks like an election's record, not a receipt. Check it with `psephos election verify`"
-        raise InvalidReceipt("the kind of file", advice)
+        raise InvalidReceipt(f"the file {path}", advice)
     return content
 
 

@@ -89,4 +89,4 @@ def test_a_damaged_list_is_neither_sent_nor_overwrites_anything(running: Cluster
 def test_a_workbook_is_not_anchored_but_to_be_saved_as_csv(running: Cluster, tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "list.xlsx", "w") as workbook:
         workbook.writestr("xl/worksheets/sheet1.xml", "<worksheet/>")
-    assert 'Save it as "CSV UTF-8"' in in_process(running, "anchor", str(tmp_path / "list.xlsx"), code=1)
+    assert 'Save the list as "CSV UTF-8"' in in_process(running, "anchor", str(tmp_path / "list.xlsx"), code=1)

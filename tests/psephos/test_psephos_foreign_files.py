@@ -96,14 +96,14 @@ def test_all_checkers_get_past_a_huge_field_with_little_memory(tmp_path: Path) -
     assert peak_bytes < 8 * file.stat().st_size
 
 
-@pytest.mark.parametrize("encoding", ["", "--encoding latin-1", "--encoding utf-16-le"])
-def test_a_workbook_is_to_be_saved_as_csv(tmp_path: Path, encoding: str) -> None:
+@pytest.mark.parametrize("options", ["", "--encoding latin-1", "--encoding utf-16-le", "--column serial"])
+def test_a_workbook_is_to_be_saved_as_csv(tmp_path: Path, options: str) -> None:
     with zipfile.ZipFile(tmp_path / "list.xlsx", "w", zipfile.ZIP_DEFLATED) as workbook:
         workbook.writestr("xl/worksheets/sheet1.xml", "<worksheet/>")
     (tmp_path / "list.xls").write_bytes(bytes.fromhex("d0cf11e0a1b11ae1").ljust(512, b"\0"))
     for name in ("list.xlsx", "list.xls"):
-        printed = in_process(None, "merkle", "build", str(tmp_path / name), *encoding.split(), code=1)
-        assert f'{name} looks like a workbook. Save it as "CSV UTF-8"' in printed
+        printed = in_process(None, "merkle", "build", str(tmp_path / name), *options.split(), code=1)
+        assert f'{name} looks like a workbook or a ZIP file. Save the list as "CSV UTF-8"' in printed
         assert "--encoding" not in printed
 
 

@@ -274,7 +274,7 @@ async def test_the_commands_for_receipts_send_a_record_to_election_verify(tmp_pa
     file.write_bytes(await meeting.record())
     printed = in_process(None, "verify", str(file), *trust, code=1)
     assert "The document is not valid" in printed
-    assert "looks like an election's record" in printed
+    assert "record.tar: it looks like an election's record" in printed
     assert "damaged" not in printed
     assert "`psephos election verify`" in printed
     assert "`psephos election verify`" in in_process(None, "verify", str(file), "--json", *trust, code=1)
