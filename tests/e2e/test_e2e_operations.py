@@ -233,7 +233,7 @@ def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
     assert created.is_success, created.text
     hosts.vote()
 
-    follow(hosts, "Upgrading without losing the quorum")
+    follow(hosts, "On plain hosts")
     hosts.vote()
     signs(hosts, hosts.addresses[0])
 
