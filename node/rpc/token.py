@@ -7,6 +7,8 @@ import math
 
 import jwt
 
+from chain.errors import short_repr
+
 SCHEME = "Bearer "
 AGE_MAX_S = 60  # maximum difference between a token's `iat` and the current time, in either direction
 
@@ -19,6 +21,8 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
     """Check the value of an Authorization header; `now_s` is Unix time. Raises BadToken."""
     if header is None or not header.startswith(SCHEME):
         raise BadToken("missing token")
+    if not header.isascii():  # PyJWT raises no error of its own for a byte that is not UTF-8
+        raise BadToken("invalid token: expected only ASCII characters")
     try:
         claims = jwt.decode(
             header.removeprefix(SCHEME).strip(),
@@ -28,15 +32,15 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
             options={"verify_iat": False, "verify_exp": False, "verify_nbf": False, "verify_aud": False},
         )
     except jwt.PyJWTError as error:
-        raise BadToken(f"invalid token: {error}") from None
+        raise BadToken(f"invalid token: {short_repr(str(error))}") from None  # PyJWT may quote the token
     issued = _parse_time(claims.get("iat"))
     expires = _parse_time(claims.get("exp"))
     if issued is None:
         raise BadToken("missing issued-at")
     if now_s - issued > AGE_MAX_S:
-        raise BadToken(f"stale token: 'iat' is {now_s - issued:.0f} s old, but the limit is {AGE_MAX_S} s")
+        raise BadToken(f"stale token: 'iat' is {round(now_s - issued):.10g} s old, but the limit is {AGE_MAX_S} s")
     if issued - now_s > AGE_MAX_S:
-        raise BadToken(f"future token: 'iat' is {issued - now_s:.0f} s ahead, but the limit is {AGE_MAX_S} s")
+        raise BadToken(f"future token: 'iat' is {round(issued - now_s):.10g} s ahead, but the limit is {AGE_MAX_S} s")
     if claims.get("exp") is not None and (expires is None or expires < now_s):  # Foundry writes null for "never"
         raise BadToken("token is expired")
 

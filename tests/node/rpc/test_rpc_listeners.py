@@ -36,6 +36,16 @@ def token(secret: bytes = SECRET, algorithm: str = "HS256", **claims: Any) -> st
     return "Bearer " + jwt.encode(claims, jwt.Key.from_secret(secret, algorithm))
 
 
+def signed_token(header: str = '{"alg":"HS256"}', claims: str = "{}") -> bytes:
+    """A token of any two texts, with a valid signature."""
+    signed = encoded(header.encode()) + b"." + encoded(claims.encode())
+    return signed + b"." + encoded(hmac.digest(SECRET, signed, "sha256"))
+
+
+def encoded(part: bytes) -> bytes:
+    return base64.urlsafe_b64encode(part).rstrip(b"=")
+
+
 # -- tokens ------------------------------------------------------------------------------------------------------
 
 
@@ -76,10 +86,6 @@ def test_invalid_token_is_refused_with_a_reason(header: str | None, reason: str)
 @pytest.mark.parametrize("secret", [SECRET, b"ssh-rsa ".ljust(32, b"A")], ids=["usual", "looks like a public key"])
 def test_a_token_that_is_made_without_pyjwt_is_accepted(secret: bytes) -> None:
     """As RFC 7515, appendix A.1, makes it: the secret's bytes are the key of the HMAC."""
-
-    def encoded(part: bytes) -> bytes:
-        return base64.urlsafe_b64encode(part).rstrip(b"=")
-
     signed = encoded(b'{"alg":"HS256","typ":"JWT"}') + b"." + encoded(b'{"iat":%d}' % NOW_S)
     signature = encoded(hmac.digest(secret, signed, "sha256"))
     check_token(f"Bearer {signed.decode()}.{signature.decode()}", secret, now_s=NOW_S)
@@ -90,6 +96,45 @@ def test_a_token_that_is_made_without_pyjwt_is_accepted(secret: bytes) -> None:
 def test_arbitrary_text_is_refused_as_a_token(text: str) -> None:
     with pytest.raises(BadToken):
         check_token("Bearer " + text, SECRET, now_s=NOW_S)
+
+
+HOSTILE_JSON = (
+    json.dumps("\ud800\nERROR a forged line"),
+    json.dumps("\r\n\x1b[2J\u202e"),
+    json.dumps("x" * 4000),
+    "[" * 2000 + "]" * 2000,
+    "9" * 5000,
+    "1e308",
+    "-1e308",
+)
+
+
+def hostile_tokens(place: str) -> list[bytes]:
+    if place == "bytes":
+        return [b"\xff", signed_token() + b"\xff", b"\xed\xa0\x80.a.b", "é.\u2028.é".encode()]
+    values = [*HOSTILE_JSON, *(f"[{value}]" for value in HOSTILE_JSON)]
+    if place in ("crit", "alg", "kid", "typ", "b64"):
+        return [signed_token(header=f'{{"alg":"HS256","{place}":{value}}}') for value in values]
+    return [signed_token(claims=f'{{"{place}":{value}}}') for value in values]
+
+
+@pytest.mark.parametrize("place", ["bytes", "crit", "alg", "kid", "typ", "b64", "iat", "exp", "sub", "jti"])
+async def test_a_hostile_token_is_refused_in_a_few_printable_words(
+    server: RpcServer, caplog: pytest.LogCaptureFixture, place: str
+) -> None:
+    assert server.operators_address is not None
+    for hostile in hostile_tokens(place):
+        reader, writer = await asyncio.open_connection(*server.operators_address)
+        writer.write(b"GET /health HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\n\r\n" % hostile)
+        response = await asyncio.wait_for(reader.read(), WITHIN_S)
+        writer.close()
+        await writer.wait_closed()
+        head, _, body = response.partition(b"\r\n\r\n")
+        assert head.startswith(b"HTTP/1.1 401 ")
+        message = json.loads(body)["error"]["message"]
+        assert message.isprintable()
+        assert len(message) <= 100
+    assert not [record for record in caplog.records if record.levelname in ("WARNING", "ERROR")]
 
 
 def test_secret_file_is_created_once_with_owner_only_permissions(tmp_path: Path) -> None:
