@@ -103,6 +103,15 @@ async def test_gos_empty_query_subscribes_to_new_event_logs_only(node: LoneNode,
     assert (await client.call("eth_getLogs", query))["result"][0]["blockNumber"] == "0x1"
 
 
+async def test_log_subscription_ends_at_a_block_that_the_database_has_lost(node: LoneNode, client: Client) -> None:
+    for id_ in (5, 6):
+        node.include(node.create_election(id_))
+    node.lose_block(1)
+    await client.subscribe("logs", {"fromBlock": "0x1"})
+    message = await client.socket.receive(WITHIN_S)
+    assert (message.type, message.data) == (aiohttp.WSMsgType.CLOSE, aiohttp.WSCloseCode.INTERNAL_ERROR)
+
+
 async def test_log_subscription_sends_nothing_after_its_last_block(node: LoneNode, client: Client) -> None:
     for id_ in (5, 6):
         node.include(node.create_election(id_))

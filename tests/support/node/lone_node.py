@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 import jwt
 
+from chain import keyspace
 from chain.contracts.registry import contracts_of
 from chain.errors import InvalidTransaction
 from chain.evm.settings import EvmSettings
@@ -268,6 +269,11 @@ class LoneNode:
         executed = self._finalise(transactions, timestamp)
         assert executed.block.transactions == transactions
         return executed
+
+    def lose_block(self, height: int) -> None:
+        """Delete a block with its header, as LevelDB's repair of a damaged table may. The indexes still name it."""
+        self.database.delete([keyspace.BLOCK + height.to_bytes(8, "big")])
+        del self.chain._recent[height]
 
     def call_contract(self, key: SigningKey, contract: str, function: str, *arguments: object) -> Transaction:
         """Sign the key's next transaction, which calls a native contract."""

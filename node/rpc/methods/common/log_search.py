@@ -71,7 +71,7 @@ class LogSearch:
         self._limits = limits
 
     async def all(self, query: LogQuery) -> list[Fragment]:
-        """Return all matching event logs. Raises RpcError if the query covers too many blocks or logs."""
+        """Return all matching event logs. Raises RpcError for too many blocks or logs, or for a missing block."""
         span = self._span(query)
         found, next_height = await self._scan(LogMatcher(query), span)
         if next_height == span.start < span.stop:
@@ -97,10 +97,9 @@ class LogSearch:
         span = range(first, min(last + 1, first + self._limits.log_blocks_max))
         found, next_height = await self._scan(matcher, span, bytes_max)
         if next_height == first < span.stop:  # this block alone exceeds the limit: return all its logs
-            header = self._blocks.header(BlockRef(height=first))
-            if header is not None:
-                async with self._blocks.turns.take() as turn:
-                    found, _ = await self._select(matcher, header, turn)
+            header = self._blocks.known_header(BlockRef(height=first))
+            async with self._blocks.turns.take() as turn:
+                found, _ = await self._select(matcher, header, turn)
             next_height = first + 1
         return found, next_height
 
@@ -119,8 +118,8 @@ class LogSearch:
                     return found, height
                 visited = visited + 1
                 previous = height
-                header = self._blocks.header(BlockRef(height=height))
-                if header is not None and matcher.may_match(header):
+                header = self._blocks.known_header(BlockRef(height=height))
+                if matcher.may_match(header):
                     selected, size = await self._select(matcher, header, turn)
                     if len(found) + len(selected) > self._limits.logs_max:
                         return found, height

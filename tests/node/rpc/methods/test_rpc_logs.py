@@ -14,6 +14,7 @@ from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.log_search import LogMatcher, LogSearch
 from node.rpc.methods.common.params import BlockRef, LogQuery
+from node.storage.pruning import prune
 from tests.support.node.lone_node import (
     ABIS,
     ADDRESSES,
@@ -86,6 +87,34 @@ def test_the_bloom_filter_skips_blocks(busy: LoneNode) -> None:
     headers = [busy.chain.header(height) for height in range(7)]
     may = [header.number for header in headers if header and LogMatcher(query).may_match(header)]
     assert may == [3, 5]
+
+
+@pytest.mark.parametrize("addresses", [[], ["0x" + ADDRESSES["Anchors"].hex()]], ids=["all", "one address"])
+async def test_a_search_fails_at_a_block_that_the_database_has_lost(
+    rpc: Caller, node: LoneNode, addresses: list[str]
+) -> None:
+    query = {"fromBlock": "0x1", "address": addresses}
+    filter_id = await rpc("eth_newFilter", query)
+    for number in (1, 2, 3):
+        node.include(anchor(node, number))
+    node.lose_block(2)
+    for method, param in (
+        ("eth_getLogs", query),
+        ("eth_getLogs", query | {"fromBlock": "0x2", "toBlock": "0x2"}),
+        ("eth_getFilterLogs", filter_id),
+        ("eth_getFilterChanges", filter_id),
+        ("eth_getFilterChanges", filter_id),  # the failed poll has not moved the filter past the block
+    ):
+        with pytest.raises(RpcFailure, match="header not found"):
+            await rpc(method, param)
+    assert len(await rpc("eth_getLogs", query | {"fromBlock": "0x3"})) == 1
+
+
+async def test_a_pruned_node_finds_all_event_logs(rpc: Caller, busy: LoneNode) -> None:
+    assert prune(busy.database, busy.chain, 1) == 6
+    busy.chain._recent.clear()  # as after the start at which a node prunes
+    logs = await rpc("eth_getLogs", {"fromBlock": "earliest"})
+    assert [int(log["blockNumber"], 16) for log in logs] == [1, 1, 3, 3, 5, 6]
 
 
 async def test_logs_are_filtered_by_block_address_and_topic(rpc: Caller, busy: LoneNode) -> None:
