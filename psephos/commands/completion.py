@@ -10,15 +10,18 @@ from psephos.helpers.output import print_data
 
 EXAMPLES = (
     "psephos completion bash > ~/.local/share/bash-completion/completions/psephos",
-    "psephos completion zsh > ~/.zfunc/_psephos",
     "psephos completion fish > ~/.config/fish/completions/psephos.fish",
 )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.formatter_class = argparse.RawDescriptionHelpFormatter  # a wrapped command could not be pasted
     parser.description = (
-        "Prints a script with which the Tab key completes commands, options and file names. Save it where your shell "
-        'looks for such scripts, or try it at once in bash: eval "$(psephos completion bash)"'
+        "Prints a script with which Tab completes commands, options and file names.\n"
+        "Save it where your shell looks for such scripts, or try it at once in bash:\n\n"
+        '  eval "$(psephos completion bash)"\n\n'
+        "In zsh, run this line, or add it to ~/.zshrc:\n\n"
+        '  autoload -Uz compinit && compinit && eval "$(psephos completion zsh)"'
     )
     parser.add_argument("shell", choices=("bash", "zsh", "fish"), help="your shell")
 

@@ -144,6 +144,17 @@ def test_bash_completes_commands_actions_and_options(capsys: pytest.CaptureFixtu
     assert done.stdout.split() == ["status", "results", "--detach"]
 
 
+@pytest.mark.parametrize("columns", [40, 80, 200])
+def test_the_help_of_completion_has_each_shells_command_on_a_line_of_its_own(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, columns: int
+) -> None:
+    monkeypatch.setenv("COLUMNS", str(columns))
+    _, text = ended(capsys, "completion --help")
+    lines = [line.strip() for line in text.splitlines()]
+    assert 'eval "$(psephos completion bash)"' in lines
+    assert 'autoload -Uz compinit && compinit && eval "$(psephos completion zsh)"' in lines
+
+
 def test_help_and_version_load_no_command() -> None:
     script = "import sys; from psephos.cli import build_parser; build_parser([]).format_help(); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
