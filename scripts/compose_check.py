@@ -6,7 +6,7 @@ file shows.
 
 import json
 import os
-import re
+import shutil
 import subprocess  # nosec B404 # it runs psephos
 import sys
 import tempfile
@@ -29,6 +29,7 @@ from serving.version import VERSION
 from tests.support.cluster.contained_bugs import check_log
 from tests.support.cluster.processes import command
 from tests.support.cluster.releases import LAST_RELEASE
+from tests.support.docs.shell_blocks import blocks_under, paste
 from tests.support.docs.witness import witness
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -356,6 +357,14 @@ def follow_guide(title: str, folder: Path = Path()) -> None:
     compose_guide.run_section(title, folder, int(os.environ["PSEPHOS_GATEWAY_PORT"]))
 
 
+def paste_block(block: str) -> bool:
+    """Paste a block into a new terminal, with zsh if that is installed. Returns whether its last command succeeds."""
+    shell = "zsh" if shutil.which("zsh") else "bash"
+    if shell != "zsh":
+        say("NOT RUN in zsh, which is not installed: the block is pasted into bash")
+    return paste(block, shell, Path(), os.environ).returncode == 0
+
+
 def check_tools(project: Project) -> None:
     """The guide's start and faults work without Python; `tools` finds no key, and its report is the user's."""
     follow_guide("Start")
@@ -382,24 +391,45 @@ def check_fork_alarm(project: Project) -> None:
 
 
 def check_lost_volume(project: Project) -> None:
-    """The guide restores a validator; four.yml is refused on the volumes of three."""
+    """The guide restores a validator, and its blocks lose nothing at a wrong moment; four.yml is refused on three."""
+    (back_up,), (restore,) = map(blocks_under, ("A backup of a volume", "A lost volume"))
+    follow_guide("A backup of a volume")
+    (archive,) = Path("backups").glob("*.tar")
+    content = archive.read_bytes()
+    assert archive.stat().st_mode & 0o777 == 0o600
+    assert not paste_block(restore), "the backup's name was not put in"
+    assert project.state("validator-2") == "running"
+
+    compose("rm", "--stop", "--force", "validator-2", "init")
+    docker("volume", "rm", f"{compose_guide.PROJECT}_validator-2")
+    assert not paste_block(back_up), "an empty volume has no backup"
+    assert {path: path.read_bytes() for path in Path("backups").glob("*.tar")} == {archive: content}
     follow_guide("A lost volume")
+    project.vote()
+
+    project.shell("validator-2", "echo '# edited' >> validator-2/node.toml")
+    assert paste_block(compose_guide.filled_in(restore))
+    assert project.shell("validator-2", "tail -n 1 validator-2/node.toml") == "# edited"
+    assert paste_block(back_up)
+    assert archive.read_bytes() == content
+    of_secrets = back_up.replace("tar validator-2", "tar init").replace("validator-2", "gateway-secrets")
+    assert paste_block(of_secrets.replace("node.key", "master.secret")), "the build of `init` prints into the archive"
     project.vote()
     assert "but 4 validators and 2 gateways were asked for" in compose_fails(*FOUR, "run", "--rm", "init")
 
 
 def check_recovery(project: Project) -> None:
-    """The manual's recovery from an older backup brings back a vote of the lost blocks."""
+    """The manual's recovery from an older backup brings back a vote of the lost blocks, and refuses a repeat."""
     follow_guide("A backup of the chain")
     project.vote()
-    height = json.loads(Path("backups/monday/backup.json").read_text())["height"]
-    manual = compose_guide.blocks("sh", ROOT / "docs/guides/lost-blocks.md")[
-        "On one machine, under compose, and with Helm"
-    ]
-    stop, ask, rest = manual.replace("1200", str(height)).split("\n", 2)
-    (timestamp,) = re.findall(r"--timestamp (\d+)", compose_guide.run_script(f"{stop}\n{ask}"))
-    compose_guide.run_script(rest.replace("1767225600", timestamp))
-    assert project.get("/genesis.json")["recoveries"] == [{"height": height, "timestamp": int(timestamp)}]
+    (manifest,) = Path("backups").glob("chain-*/backup.json")
+    height = json.loads(manifest.read_text())["height"]
+    (unedited,) = blocks_under("On one machine, under compose, and with Helm")
+    recover = compose_guide.filled_in(unedited)
+    assert not paste_block(unedited)
+    compose_guide.run_script(recover)
+    assert not paste_block(recover)
+    assert [point["height"] for point in project.get("/genesis.json")["recoveries"]] == [height]
     until(lambda: project.get("/ready")["journal_depth"] == 0, "the lost vote is delivered again")
     project.vote()
 
@@ -407,6 +437,9 @@ def check_recovery(project: Project) -> None:
 def check_other_projects(_: Project) -> None:
     """The guide's API key, second cluster, four validators and CI job work."""
     follow_guide("Settings")
+    settings, key = Path(".env").read_text(), Path("backend.key").read_text()
+    assert paste_block(compose_guide.blocks("sh")["Settings"].partition("vote() {")[0])
+    assert (Path(".env").read_text(), Path("backend.key").read_text()) == (settings, key)
     Path(".env").unlink()
     follow_guide("A second cluster")
     compose("down", "--volumes", "--timeout", "0")

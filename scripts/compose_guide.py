@@ -24,15 +24,16 @@ EXPECTED = {
         "reports/dead-proposer/report.html",
     ),
     "Acknowledging a fork": ("the fork is acknowledged",),
-    "A lost volume": (f"{PROJECT}_validator-2",),
+    "A lost volume": ("validator-2/node.key",),
+    "A backup of a volume": ("validator-2/node.key",),
     "A backup of the chain": ("backed up validator-1",),
 }
 
 
-def blocks(language: str, document: Path = GUIDE) -> dict[str, str]:
-    """A document's code in this language, by the title of its section."""
+def blocks(language: str) -> dict[str, str]:
+    """The guide's code in this language, by the title of its section."""
     found = {}
-    for section in re.split(r"\n##+ ", document.read_text()):
+    for section in re.split(r"\n##+ ", GUIDE.read_text()):
         if code := re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL):
             found[section.partition("\n")[0]] = "".join(code)
     return found
@@ -47,16 +48,24 @@ def run_script(script: str, folder: Path = Path()) -> str:
     return done.stdout
 
 
+def filled_in(script: str) -> str:
+    """The script with a reader's values: validator 2, and the newest backup in the current folder."""
+
+    def newest(name: re.Match[str]) -> str:
+        return str(max(Path().glob(name[0].replace("DATE", "*[0-9]"))))
+
+    return re.sub(r"backups/\S+-DATE\S*", newest, script.replace("validator-N", "validator-2"))
+
+
 def run_section(title: str, folder: Path, first_port: int) -> None:
     """Run a section's commands in one shell, in `folder`. Raises AssertionError on a failure, or on wrong output.
 
     The host's port 8000 becomes `first_port`, and so on.
     """
-    script = blocks("sh")[title]
+    script = filled_in(blocks("sh")[title])
     script = re.sub(r"(?<=127\.0\.0\.1:)800(\d)\b", lambda port: str(first_port + int(port[1])), script)
     script = re.sub(r"\b900(\d)\b", lambda port: str(first_port + SECOND_PORTS + int(port[1])), script)
-    script = script.replace("COMPOSE_PROJECT_NAME=", f"COMPOSE_PROJECT_NAME={PROJECT}-")
-    script = script.replace(" psephos_", f" {PROJECT}_")
+    script = re.sub(r"COMPOSE_PROJECT_NAME=|--project-name ", rf"\g<0>{PROJECT}-", script)
     output = run_script(script, folder)
     for pattern in EXPECTED[title]:
         assert re.search(pattern, output), f"{title} does not print {pattern}: {output}"

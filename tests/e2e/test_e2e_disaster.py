@@ -36,7 +36,7 @@ class Disaster:
         self.cluster, self.folder, self.api = cluster, folder, Organiser(cluster, OPEN)
         self.processes: dict[Line, subprocess.Popen[bytes]] = {}
         self.records: list[str] = []
-        self.numbers: dict[str, str] = {}  # what stands for the manual's examples
+        self.numbers: dict[str, str] = {}  # what stands for the manual's placeholders
         cluster.validators = len(HOSTS)
         in_process(None, "init", *cluster.up_arguments[1:], "--dev", "--gateways", "2")
         for host in HOSTS:
@@ -66,11 +66,13 @@ class Disaster:
     def choose_point(self, ask: Line) -> None:
         """Take the height from the backup, and the timestamp from what the command `ask` prints."""
         manifest = json.loads((self.folder / "host-1" / "backups" / "monday" / "backup.json").read_text())
-        self.numbers["1200"] = str(manifest["height"])
-        self.numbers["1767225600"] = self.run(ask)[0].split()[-2]
+        self.numbers["HEIGHT"] = str(manifest["height"])
+        self.numbers["TIMESTAMP"] = self.run(ask)[0].split()[-2]
 
     def _run(self, host: str, line: str) -> str:
         match shlex.split(line):
+            case words if "&&" in words:
+                subprocess.run(["sh", "-c", line], env=ENVIRONMENT, check=True)
             case ["psephos", verb, *words, "&"]:
                 with Path(f"{verb}.log").open("ab") as log:
                     process = subprocess.Popen(command(verb, *words), env=ENVIRONMENT, stdout=log, stderr=log)
@@ -212,3 +214,6 @@ def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> No
     ids = [row.get("record_id") or str(uuid.UUID(row["batch_id"][2:34])) for row in logged]
     assert sorted(ids) == sorted(disaster.records)
     assert "nothing to do" in disaster.run(("host-1", "psephos rewind validator --yes"))[0]
+    with pytest.raises(subprocess.CalledProcessError):
+        disaster.run(*restore[:2])  # a repeat of the recovery
+    assert (disaster.folder / "host-1" / "validator" / "guard").exists()

@@ -27,6 +27,9 @@ def test_the_guides_commands_work(running: Cluster, tmp_path: Path) -> None:
         assert words in said
     sheet = (tmp_path / "batch.csv.labels.html").read_text()
     assert (sheet.count("<svg"), sheet.count("March 2027")) == (3, 3)
+    (tmp_path / "batch.csv").write_text("serial\nours\n")
+    run(["sh", "-ec", blocks[0]], tmp_path)
+    assert (tmp_path / "batch.csv").read_text() == "serial\nours\n"
     cut = running.psephos("verify", "-", typed=(tmp_path / "SN-0042.json").read_text()[:-9], check=False)
     assert (cut.returncode, "cannot be checked" in cut.stdout) == (1, True)
 

@@ -53,8 +53,8 @@ def test_an_election_is_held_from_the_command_line(network: Cluster, folder: Pat
     meeting = {"election_id": 42, "title": "Board", "options": ["Ada", "Bo"], "kinds": "open", "credentials": "codes"}
     Path("meeting.json").write_text(json.dumps(meeting))
     Path("members.csv").write_text("".join(f"Member {letter}\n" for letter in "abcdefghijklmnopq"))
-    (block,) = blocks_under("Elections from the command line")
-    run_block(block, network, folder)
+    steps = "".join(blocks_under("Elections from the command line"))
+    run_block(steps.replace(" ID", " 42").replace("SLIP", "17"), network, folder)
     assert (len(rows_of(Path("slips.csv"))), len(rows_of(Path("another.csv")))) == (17, 1)
     assert Organiser(network, 42).show()["state"] != "open"
 
@@ -68,7 +68,7 @@ def test_links_and_reminders_are_mailed(network: Cluster, folder: Path) -> None:
         f"codes 7 --voters roll.csv --out links.csv --table table.csv --site {network.gateway_url}",
     ):
         in_process(network, "election", *words.split())
-    (block,) = blocks_under("Sending mail")
+    block = "".join(blocks_under("Sending mail")).replace(" ID ", " 7 ")
     with mailbox(authenticator=lambda *_: AuthResult(success=True), auth_require_tls=False) as box:
         block = block.replace("smtps://mail.example", box.url).replace("https://vote.example", network.gateway_url)
         run_block(block.replace("password.txt", "password.txt --yes"), network, folder)  # these links are local
@@ -86,7 +86,7 @@ def test_a_voter_encrypts_on_her_own_computer(network: Cluster, folder: Path) ->
 def test_api_keys_are_made(network: Cluster, folder: Path) -> None:
     (block,) = blocks_under("API keys")
     assert run_block(block, network, folder).startswith("psk_")
-    key, digest, _ = run_block(blocks_under("Reaching the voters")[0], network, folder).split()
+    key, digest = run_block(blocks_under("Reaching the voters")[0], network, folder).split()
     assert hash_api_key(key) == digest
 
 
@@ -101,42 +101,17 @@ def test_receipts_are_fetched_and_checked(network: Cluster, folder: Path) -> Non
     until(lambda: api.get(f"/v1/anchor/{BATCH}/receipt").status_code == 200, COUNTED_S, "the anchor is final")
     tracker = api.vote(voter_id="ada", choice=0, transaction_id="tx-1").json()["tracker"]
     genesis_hash = network.call(1, "eth_getBlockByNumber", "0x0")["hash"]
-    (receipts,), (products,) = map(blocks_under, ("Receipts that anyone can check offline", "Trees of products"))
+    receipts = "".join(blocks_under("Receipts that anyone can check offline"))
+    (products,) = blocks_under("Trees of products")
     receipts = receipts.replace("--tracker T", f"--tracker {tracker}").replace("0xGENESIS_HASH", genesis_hash)
     assert run_block(receipts + products, network, folder).count("The document is valid.") == 3
-
-
-def test_a_local_network_is_copied_and_put_back(tmp_path: Path) -> None:
-    pack, restore = blocks_under("A network from `make up`")
-    checkout = tmp_path / "checkout"
-    checkout.mkdir()
-    cluster = Cluster(checkout / "data", validators=1)
-    election = Organiser(cluster, 1)
-
-    def start_and_vote(voter: str) -> None:
-        cluster.up()
-        ballot = {"voter_id": voter, "choice": 0, "transaction_id": voter}
-        until(lambda: election.vote(**ballot).status_code == 200, COUNTED_S, "the ballot is final")
-
-    try:
-        start_and_vote("before the copy")
-        cluster.verb("down")
-        run_block(pack, cluster, checkout)
-        assert (tmp_path / "psephos-data.tgz").stat().st_mode & 0o777 == 0o600
-        start_and_vote("after the copy")
-        cluster.verb("down")
-        run_block(restore, cluster, checkout)
-        start_and_vote("after the restore")
-        assert election.results()["total"] == 2
-    finally:
-        cluster.destroy()
 
 
 def test_the_chain_is_mirrored(network: Cluster, folder: Path) -> None:
     (block,) = blocks_under("The chain in SQL")
     for line in block.splitlines():
         if "postgresql" not in line:
-            line = re.sub(r"10\.0\.0\.\d", "127.0.0.1", line.partition("#")[0])
+            line = re.sub(r"10\.0\.0\.\d", "127.0.0.1", line)
             run_block(line if "--until" in line else f"{line} --until head", network, folder)  # instead of Ctrl-C
             with closing(sqlite3.connect("votes.db")) as database:
                 assert database.execute("select count(*) from ballots").fetchone()[0] >= 1

@@ -64,8 +64,8 @@ class Hosts:
     def run(self, host: str, line: str) -> str:
         """Run one command of the document; return its output."""
         words = shlex.split(line)
-        if words[0] == "scp":
-            origin, target = re.findall(r"host-\d", line)
+        if "scp" in words:
+            origin, target = re.findall(r"host-\d(?=:)", line)
             for name in re.findall(r"[\w.]+(?=[,}])", line):
                 self._copy(self.folder_of(origin) / "gateway" / name, target, "gateway")
             return ""
@@ -238,12 +238,13 @@ def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
     signs(hosts, hosts.addresses[0])
 
     old = hosts.addresses[1]
-    new_key, copied, *votes, stop, move, start = commands("Rotating a key")
+    new_key, copied, *votes, stop, move, swap, start = commands("Rotating a key")
     for host, line in (new_key, copied):
         hosts.run(host, line)
     new = hosts.addresses[-1]
-    for host, line in (*votes, stop, move, start):
+    for host, line in (*votes, stop, move, swap, start):
         hosts.run(host, line.replace("0xOLD", old).replace("0xNEW", new))
+    hosts.run(swap[0], f"{swap[1]}; test -e validator/node.key")  # a repeat leaves the new key in its place
     hosts.vote()
     assert new in hosts.call("host-1", "poa_getValidators")["next"]
     assert old not in hosts.call("host-1", "poa_getValidators")["next"]

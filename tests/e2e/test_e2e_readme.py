@@ -30,12 +30,12 @@ def blocks() -> list[tuple[str, str]]:
 
 
 def commands() -> list[str]:
-    """The shell commands in order, with ours that stand within sentences. Lines are joined, and comments removed."""
+    """The shell commands in order, with ours that stand within sentences. Continued lines are joined."""
     text = (ROOT / "README.md").read_text()
     found = re.findall(r"^```(\w*)\n(.*?)^```$|`(\.venv/bin/psephos [^`]*)`", text, re.MULTILINE | re.DOTALL)
     lines = "\n".join(body or inline for language, body, inline in found if not language).replace("\\\n", " ")
     joined = re.sub(r"(\{[^}]*?)\n\s*([^}]*\})", r"\1 \2", lines)
-    return [re.sub(r"\s+#.*", "", line).strip() for line in joined.splitlines() if line.strip()]
+    return [line.strip() for line in joined.splitlines() if line.strip()]
 
 
 def run(cluster: Cluster, line: str) -> str:
@@ -70,7 +70,7 @@ def test_readme_commands_work(cluster: Cluster, left_out: set[str]) -> None:
     assert vote["status"] == "confirmed"
     assert (results["total"], results["verified"]) == (1, True)
     assert anchor["status"] in ("pending", "processing", "completed")
-    assert "validator-3" in next(output for line, output in outputs.items() if line.endswith("status"))
+    assert "validator-3" in next(output for line, output in outputs.items() if line.endswith("status --once"))
     until(lambda: all(row["healthy"] for row in cluster.status().values()), 60, "all five are well again")
     run_python_examples(cluster)
     check_hints("".join(outputs.values()))

@@ -2,9 +2,7 @@
 
 import csv
 import json
-import re
 import secrets
-import shlex
 from pathlib import Path
 
 import pytest
@@ -12,7 +10,8 @@ import pytest
 from chain.secret.codes import CODES, public_credential, write_code
 from chain.secret.group import point_text
 from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
-from tests.support.cluster.processes import ROOT, Cluster, command, run, until, with_cluster_ports
+from tests.support.cluster.processes import Cluster, until, with_cluster_ports
+from tests.support.docs.shell_blocks import blocks_under, paste, run_block
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -111,8 +110,11 @@ def test_too_few_ballots_are_never_counted_and_callers_are_told(running: Cluster
 
 def test_commands_of_the_secret_ballots_guide_work(running: Cluster, tmp_path: Path) -> None:
     Organiser(running, 8).create()  # returns when the trustees have made a key
-    (commands,) = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/guides/secret-elections.md").read_text(), re.M | re.S)
-    psephos = f'psephos() {{ {shlex.join(command())} "$@"; }}\n'
-    shown = run(["bash", "-euo", "pipefail", "-c", psephos + with_cluster_ports(running, commands)], tmp_path)
+    hold, verify = blocks_under("Try it")
+    shown = run_block(hold + verify, running, tmp_path)
     assert "2 ballots" in shown
     assert "Valid: this is the result of exactly these ballots" in shown
+
+    other = Organiser(running, 9).create(title="Ours")
+    paste(with_cluster_ports(running, hold.replace("id=7", "id=9")), "bash", tmp_path)
+    assert other.show()["state"] == "open", "the block must not end an election that it has not created"

@@ -122,7 +122,13 @@ class KubernetesHarness:
         assert blocks, f"the section {section!r} has no commands"
         for block in blocks:
             say(block.rstrip())
-            say(self.shell(block))
+            say(self.shell(self._filled_in(block)))
+
+    def _filled_in(self, block: str) -> str:
+        """The block with a reader's values: validator 3, and the newest backup."""
+        if "backup-DATE.tar" in block:
+            block = block.replace("backup-DATE.tar", max(self.folder.glob("backup-*.tar")).name)
+        return block.replace("validator-N", "validator-3")
 
     async def votes(
         self, what: str, seconds: float, disturb: Callable[[], object] | None = None, organisation: str = ""

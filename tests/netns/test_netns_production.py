@@ -1,7 +1,8 @@
 """Runs the commands of "Going to production" unchanged, behind firewalls, with real nginx and Prometheus.
 
 One test then rotates the API key and replaces a host by their guides, while votes arrive. The other stops the
-proxies during a secret election, and restores the network from its archives onto new disks.
+proxies during a secret election, and restores the network from its archives onto new disks. A third pastes the
+page's blocks at the wrong moments.
 """
 
 import json
@@ -159,13 +160,19 @@ def go_live(machines: Machines) -> None:
 
 def rotate_the_key(machines: Machines, load: Load) -> None:
     add, delete = script("Rotating an API key")
+    machines.run("admin", delete, code=1)  # too early
     machines.run("admin", add)
     load.goes_on()
     load.key = machines.run("admin", "cat new.key").strip()
+    assert machines.run("admin", f"{add}cat new.key").endswith(f"{load.key}\n"), "a repeat keeps the new key"
+    assert "move it away" in machines.run("admin", add.replace("name=backend", "name=shop"), code=1)
     load.goes_on()
     machines.run("admin", delete)
     old = 'curl -s -H "X-API-Key: $(cat api.key)" https://vote-{1,2}.example/api/elections'
     assert machines.run("admin", old).count('"status":401') == 2
+    machines.run("admin", "mv new.key api.key")
+    machines.run("admin", delete, code=1)  # too late
+    assert machines.run("admin", "ssh host-6 grep -c ^sha256 /srv/psephos/gateway/gateway.toml") == "1\n"
 
 
 def replace_host_1(machines: Machines, load: Load) -> None:
@@ -195,6 +202,7 @@ def replace_host_1(machines: Machines, load: Load) -> None:
     until(names_the_missing_peer, WITHIN_S, "the restored validator says first whom it cannot reach")
     set_firewalls(machines, ("host-4", "host-8"), validators)
     machines.run("admin", wait)
+    assert "host-8 has run its validator" in machines.run("admin", restore, code=1)
     assert not re.search(r"--above \d", machines.run("host-8", "journalctl --unit psephos-validator"))
     machines.run("admin", "".join(tell_the_others))
     load.goes_on()
@@ -266,7 +274,7 @@ def flood_a_site(machines: Machines) -> None:
     held, other = machines.run("host-8", FLOOD).split()
     assert 2980 <= int(held) <= 3020
     assert other == "200/2"
-    machines.run("admin", script("A load balancer")[0].replace("10.0.0.9", machines.addresses["host-8"]))
+    machines.run("admin", f"BALANCER={machines.addresses['host-8']}\n{script('A load balancer')[0]}")
     assert machines.run("host-8", FLOOD).split() == ["3100", "200/2"]
 
 
@@ -358,7 +366,7 @@ def make_slips_and_find_their_election(machines: Machines) -> None:
     machines.run("admin", "printf 'Ann\\nBo\\n' > members.csv; scp members.csv api.key host-5:")
     on_admin = "psephos election codes 42 --count 1 --out slips.csv --data-dir network 2>&1"
     assert "election-commands.md#on-production-hosts" in machines.run("admin", on_admin, code=1)
-    assert "slips.csv holds 2 slips" in machines.run("host-5", script("On production hosts")[0])
+    assert "slips.csv holds 2 slips" in machines.run("host-5", script("On production hosts")[0].replace(" ID ", " 42 "))
     listed = machines.run("admin", script("A leaked master secret")[0])
     assert [line.split()[0] for line in listed.splitlines()] == ["ID", "42"]
 
@@ -402,9 +410,16 @@ def restore_from_archives_alone(machines: Machines) -> None:
     machines.run("admin", unpack + FORGE)
     assert "✗ records" in machines.run("admin", verify, code=1)
     machines.run("admin", declare, code=1)
+    machines.run("admin", start, code=2)
+    machines.run("host-1", "systemctl is-active psephos-validator", code=3)
     machines.run("host-1", "grep -A 3 recoveries /srv/psephos/validator/genesis.json | grep height", code=1)
     machines.run("admin", f"rm {ARCHIVES}/chains/host-3.tgz")
-    printed = "".join(machines.run("admin", block) for block in (verify, declare, start))  # each in a new shell
+    for block in (verify, declare, unpack):  # each in a new shell. The last takes the point back
+        machines.run("admin", block)
+    machines.run("admin", start, code=2)
+    printed = "".join(machines.run("admin", block) for block in (verify, declare, start))
+    assert "host-1 has been started" in machines.run("admin", unpack, code=1)
+    machines.run("admin", start)
     assert enabled == {host: machines.run(host, "ls /etc/systemd/system/*.enabled") for host in enabled}
     assert "share-missing" not in printed
     manifest = machines.run("admin", f"tar -xzOf {ARCHIVES}/chains/host-2.tgz backups/latest/backup.json")
@@ -423,10 +438,61 @@ def test_outages_raise_alarms_slips_outlive_a_host_and_archives_restore(machines
     go_live(machines)
     machines.run("host-1", next(line for _, line in commands("On plain hosts") if line.startswith("cp ")))
     machines.run("admin", script("Alerts, backup and proxy")[0])
-    machines.run("admin", script("New files for nginx and Prometheus")[0])
+    machines.run("admin", "".join(script("New files for nginx and Prometheus")))
     machines.run("admin", "for file in prometheus.yml gateway-{1,2}/nginx.conf; do cmp {network,scratch}/$file; done")
     make_slips_and_find_their_election(machines)
     flood_a_site(machines)
     with voters_browser(machines) as browser:
         hold_a_secret_election(machines, browser)
     restore_from_archives_alone(machines)
+
+
+def paste(machines: Machines, *titles: str) -> str:
+    """Type the sections' blocks into a new interactive bash on `admin`, where a failure does not end it."""
+    blocks = "".join(block for title in titles for block in script(title))
+    return machines.run("admin", f"setsid -w bash --norc -i 2>&1 <<'PASTED' || true\n{blocks}PASTED")
+
+
+def settings_and_keys(machines: Machines) -> str:
+    """The checksums of all machines' files that a repeated block must leave as they are."""
+    patterns = "/srv/psephos/*/{*.toml,*.key,*.secret,genesis.json,guard} /etc/nginx/conf.d/* /etc/psephos/*"
+    line = f"sha256sum api.key /etc/prometheus/*.yml {patterns} 2> /dev/null || true"
+    return "".join(machines.run(host, line) for host in (*VALIDATORS, *GATEWAYS, "host-7", "admin"))
+
+
+def test_blocks_that_are_pasted_again_keep_keys_settings_and_guards(machines: Machines) -> None:
+    prepare = ("2. Install Psephos", "3. Make the keys", "4. Write the configuration")
+    start = "5. Start the processes"
+    finish = ("7. Start monitoring", "8. Make a backup")
+    machines.destroy("host-4")
+    paste(machines, *prepare)
+    machines.run("admin", "test ! -e network && test ! -e api.key")
+    machines.boot("host-4")
+    paste(machines, *prepare)
+
+    machines.run("host-3", "mkdir /srv/psephos/validator/guard")  # so its copy breaks half-way
+    paste(machines, start)
+    machines.run("host-3", "cd /srv/psephos/validator; test ! -e node.toml; rmdir guard")
+    assert "host-2 has node.toml already" in paste(machines, start)
+    assert '"status":"confirmed"' in paste(machines, "6. Check the network", *finish)
+
+    machines.run("admin", "".join(script("Rotating an API key")))  # this revokes `api.key`
+    (_, make_folder), (_, copy_gateway), (_, make_key), *_ = commands("Adding a gateway")
+    machines.run("host-7", make_folder)
+    machines.run("admin", copy_gateway)
+    machines.run("host-7", f"cd /srv/psephos; /opt/psephos/.venv/bin/{make_key}; echo '# ours' >> gateway/gateway.toml")
+    machines.run("host-5", "echo '# ours' >> /etc/nginx/conf.d/psephos.conf")
+    machines.run("admin", "echo '# ours' | tee -a /etc/prometheus/prometheus.yml /etc/psephos/backup.env")
+    for host in VALIDATORS:  # so that their guards stand still
+        machines.run(host, "systemctl stop psephos-validator; echo >> /srv/psephos/validator/genesis.json")
+    machines.run("host-4", "rm /srv/psephos/validator/guard")  # as after a restore
+    before = settings_and_keys(machines)
+
+    paste(machines, *prepare, *finish)
+    machines.run("admin", copy_gateway, code=1)
+    without_starts = script(start)[0].replace("enable --now psephos-validator", "stop psephos-validator")
+    assert machines.run("admin", without_starts).count("so nothing is copied") == 8
+    assert settings_and_keys(machines) == before
+    machines.run("host-5", "systemctl restart psephos-gateway")
+    revoked = 'curl -s -H "X-API-Key: $(cat api.key)" https://vote-1.example/api/elections'
+    until(lambda: '"status":401' in machines.run("admin", revoked), WITHIN_S, "the revoked key is still refused")

@@ -172,10 +172,13 @@ def test_the_manuals_steps_for_compose_reach_every_copy(tmp_path: Path) -> None:
     manifest = Manifest(format=FORMAT, genesis_hash=hash_, height=0, block_hash=hash_, files=sums)
     (backup / "backup.json").write_text(manifest.model_dump_json())
     (script,) = re.findall(r"--entrypoint sh init -ec '(.*?)'", section("When the newest blocks are lost"), re.DOTALL)
-    script = script.replace(" /network", f" {network}").replace(" /backup", f" {backup}").replace("1767225600", "99")
+    script = script.replace(" /network", f" {network}").replace(" /backup", f" {backup}")
     script = script.replace("psephos ", shlex.join(command()) + " ")
+    began_s = time.time()
     subprocess.run(["sh", "-ec", script], env=ENVIRONMENT, check=True, timeout=600)
-    assert {load_genesis(path).recoveries for path in network.rglob("genesis.json")} == {(RecoveryPoint(1200, 99),)}
+    ((point,),) = {load_genesis(path).recoveries for path in network.rglob("genesis.json")}
+    assert point.height == manifest.height
+    assert point.timestamp > began_s
     for folder in network.glob("validator-[123]"):
         guard = json.loads(in_process(None, "guard", "show", str(folder), "--json"))
-        assert (guard["resumed"], guard["floor"]) == (True, 1200)
+        assert (guard["resumed"], guard["floor"]) == (True, manifest.height)

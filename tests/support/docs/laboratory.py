@@ -13,7 +13,7 @@ TOUR = section("The laboratory") + section("Plans of faults")
 
 def commands(verb: str) -> list[list[str]]:
     """The arguments of each `psephos VERB` in the tour."""
-    return [shlex.split(line, comments=True) for line in re.findall(rf"(?m)^psephos ({verb} .*)", TOUR)]
+    return [shlex.split(line) for line in re.findall(rf"(?m)^psephos ({verb} .*)", TOUR)]
 
 
 def read_run(folder: Path) -> tuple[dict[str, Any], list[dict[str, Any]]]:

@@ -7,10 +7,10 @@ from tests.support.docs.documents import ROOT, section
 
 
 def commands(title: str) -> list[tuple[str, str]]:
-    """Return (host, command) for each shell prompt in the section `title`. Joins continued lines, drops comments."""
+    """Return (host, command) for each shell prompt in the section `title`. Joins continued lines."""
     fences = "\n".join(re.findall(r"^```\n(.*?)^```$", section(title), re.MULTILINE | re.DOTALL)).replace("\\\n", " ")
     found = re.findall(r"^(host-\d|admin)\$ +(.*)$", fences, re.MULTILINE)
-    return [(host, re.sub(r"\s{2,}#.*", "", line).strip()) for host, line in found]
+    return [(host, line.strip()) for host, line in found]
 
 
 def script(title: str) -> list[str]:

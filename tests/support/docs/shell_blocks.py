@@ -2,16 +2,18 @@
 
 import re
 import shlex
+import subprocess
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.cluster.processes import ROOT, Cluster, command, run, with_cluster_ports
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, command, run, with_cluster_ports
 from tests.support.docs.documents import DOCUMENTS
 
 SHELLS = ("", "sh", "bash", "shell", "console")  # so a block of anything else must name its language, such as `text`
+INTERACTIVE = {"bash": ("bash", "--norc", "-i"), "zsh": ("zsh", "-f", "-i")}
 _PART = re.compile(
     r"^#+ (?P<heading>[^\n]*)"
     r"|^ *```(?P<language>\w*)[^\n]*\n(?P<fenced>.*?)^ *```"
@@ -63,3 +65,23 @@ def run_block(text: str, cluster: Cluster, folder: Path) -> str:
     ours = shlex.join(command())
     psephos = f'psephos() {{ if [ "$1" = up ]; then {ours} "$@" --detach {ports}; else {ours} "$@"; fi; }}\n'
     return run(["bash", "-euo", "pipefail", "-c", psephos + with_cluster_ports(cluster, text)], folder, within_s=280)
+
+
+def paste(
+    text: str, shell: str, folder: Path, environment: Mapping[str, str] = ENVIRONMENT
+) -> subprocess.CompletedProcess[str]:
+    """Type commands into a new interactive `shell`, "bash" or "zsh". As for a reader, a failure does not end it.
+
+    The result has the exit code of the last command. Prompts are in its `stderr`.
+    """
+    return subprocess.run(
+        INTERACTIVE[shell],
+        input=text,
+        cwd=folder,
+        env={**environment, "HISTFILE": ""},
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+        start_new_session=True,  # or the shell would take over the terminal of the tests
+    )
