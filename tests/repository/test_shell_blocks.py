@@ -3,6 +3,7 @@
 That a test really runs its commands is checked while it runs, by `tests.support.docs.witness`.
 """
 
+import re
 import subprocess
 import tomllib
 from collections import defaultdict
@@ -37,6 +38,13 @@ PAGE = """# Start
 a picture
 ```
 """
+# Text that a shell takes as it is: a here-document, an escaped character, or a string in quotes.
+LITERAL = re.compile(r"""<<'(\w+)'\n.*?^\1$|\\.|'[^']*'|"(?:\\.|[^"\\])*\"""", re.MULTILINE | re.DOTALL)
+
+
+def unfit_for_zsh(script: str) -> list[str]:
+    """The comments of a script, and its URLs with an unquoted `?`."""
+    return re.findall(r"(?<![^\s;&|(])#.*|\S*/\S*(?<!\$)\?\S*", LITERAL.sub("_", script))
 
 
 def blocks_by_entry() -> dict[Entry | None, dict[ShellBlock, str]]:
@@ -68,6 +76,29 @@ def test_every_runner_exists_and_is_watched() -> None:
         file, _, test = runner.partition("[")[0].partition("::")
         wanted = f"def {test}(" if test else f'witness("{file}")'
         assert wanted in (ROOT / file).read_text(), f"{LIST} names {runner}, but {file} has no {wanted}"
+
+
+def test_no_block_has_a_comment_or_an_unquoted_question_mark() -> None:
+    unfit = [f"{one.document}, {one.heading}: {text}" for one in all_blocks() for text in unfit_for_zsh(one.text)]
+    advice = "zsh refuses these: move a comment into the text, and quote a URL (CONTRIBUTING.md#blocks-of-commands)"
+    assert not unfit, "\n".join((advice, *unfit))
+
+
+@pytest.mark.parametrize(
+    ("script", "unfit"),
+    [
+        ("psephos status  # each process's state", ["# each process's state"]),
+        ("# first\nls", ["# first"]),
+        ("ls;# glued", ["# glued"]),
+        ("host-5$ curl http://host/ready?max_level=1", ["http://host/ready?max_level=1"]),
+        ('curl "$url"/ready?max_level=1', ["_/ready?max_level=1"]),
+        ("curl 'http://host/ready?max_level=1' \"http://host/v?id=$id\" http://host/a\\?b", []),
+        ('echo ${addresses#,} https://vote.example/v/7#CODE \' # quoted\' "a \\" # quoted" $?', []),
+        ("python - <<'END'\nprint(1)  # Python's\nEND\nls # ours", ["# ours"]),
+    ],
+)
+def test_comments_and_question_marks_are_told_from_quoted_text(script: str, unfit: list[str]) -> None:
+    assert unfit_for_zsh(script) == unfit
 
 
 def test_blocks_are_found_however_they_are_written() -> None:
