@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.5.1"
-LAST_COMMIT = "d1c0a365adb91040874db07ec1008398e100b8d2"
+LAST_RELEASE = "2.5.2"
+LAST_COMMIT = "432d525ec9143da9a900d5a5cd4092bd8a3ec0a4"
 WITHIN_S = 180
 
 
