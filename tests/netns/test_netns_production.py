@@ -161,18 +161,19 @@ def go_live(machines: Machines) -> None:
 def rotate_the_key(machines: Machines, load: Load) -> None:
     add, delete = script("Rotating an API key")
     machines.run("admin", delete, code=1)  # too early
-    machines.run("admin", add)
+    machines.run("admin", add.replace("in 5 6", "in 5 9"), code=255)  # it fails half-way
+    assert "not for shop" in machines.run("admin", add.replace("name=backend", "name=shop"), code=1)
+    assert "going on with the key" in machines.run("admin", add)
     load.goes_on()
     load.key = machines.run("admin", "cat new.key").strip()
-    assert machines.run("admin", f"{add}cat new.key").endswith(f"{load.key}\n"), "a repeat keeps the new key"
-    assert "move it away" in machines.run("admin", add.replace("name=backend", "name=shop"), code=1)
+    assert "installed already" in machines.run("admin", add, code=1)
     load.goes_on()
     machines.run("admin", delete)
     old = 'curl -s -H "X-API-Key: $(cat api.key)" https://vote-{1,2}.example/api/elections'
     assert machines.run("admin", old).count('"status":401') == 2
     machines.run("admin", "mv new.key api.key")
     machines.run("admin", delete, code=1)  # too late
-    assert machines.run("admin", "ssh host-6 grep -c ^sha256 /srv/psephos/gateway/gateway.toml") == "1\n"
+    assert [machines.run(host, "grep -c ^sha256 /srv/psephos/gateway/gateway.toml") for host in GATEWAYS] == ["1\n"] * 2
 
 
 def replace_host_1(machines: Machines, load: Load) -> None:
