@@ -16,8 +16,8 @@ from gateway.access import hash_api_key
 from serving.disk.keyfiles import store_key
 from tests.support.cluster.mailbox import mailbox
 from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
-from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until
-from tests.support.docs.shell_blocks import blocks_under, run_block
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until, with_cluster_ports
+from tests.support.docs.shell_blocks import blocks_under, paste, run_block
 from tests.support.pages.election_pages import rows_of
 from tests.support.readers.outside_checkers import install_javascript
 from tests.support.readers.publishing import KEY
@@ -106,6 +106,11 @@ def test_receipts_are_fetched_and_checked(network: Cluster, folder: Path) -> Non
     receipts = receipts.replace("--tracker T", f"--tracker {tracker}").replace("0xGENESIS_HASH", genesis_hash)
     assert run_block(receipts + products, network, folder).count("The document is valid.") == 3
 
+    Path("products.csv").unlink()
+    of_no_vote = blocks_under("Receipts that anyone can check offline")[0].replace("tx-1", "tx-never-sent")
+    after_failures = paste(with_cluster_ports(network, of_no_vote + products), "bash", folder)
+    assert "The document is valid." not in after_failures.stdout, "that is the verdict on an earlier file"
+
 
 def test_the_chain_is_mirrored(network: Cluster, folder: Path) -> None:
     (block,) = blocks_under("The chain in SQL")
@@ -131,5 +136,7 @@ def test_a_ballot_is_published_and_checked(network: Cluster, folder: Path, publi
             publisher.terminate()
     (block,) = blocks_under("Check a record down to the public block")
     (publication,) = Path("publications").glob("*.json")
-    said = run_block(block.replace("publications/000000001234.json", str(publication)), network, folder)
-    assert "The document is valid." in said
+    block = block.replace("publications/000000001234.json", str(publication))
+    assert "The document is valid." in run_block(block, network, folder)
+    after_failure = paste(with_cluster_ports(network, block.replace("tx-1", "tx-never-sent")), "bash", folder)
+    assert "The document is valid." not in after_failure.stdout, "that is the verdict on the earlier receipt"
