@@ -116,5 +116,6 @@ def test_commands_of_the_secret_ballots_guide_work(running: Cluster, tmp_path: P
     assert "Valid: this is the result of exactly these ballots" in shown
 
     other = Organiser(running, 9).create(title="Ours")
-    paste(with_cluster_ports(running, hold.replace("id=7", "id=9")), "bash", tmp_path)
+    pasted = paste(with_cluster_ports(running, hold.replace("id=7", "id=9")), "bash", tmp_path)
+    assert "error: 409" in pasted.stderr
     assert other.show()["state"] == "open", "the block must not end an election that it has not created"
