@@ -430,6 +430,8 @@ def check_recovery(project: Project) -> None:
     compose_guide.run_script(recover)
     assert not paste_block(recover)
     assert [point["height"] for point in project.get("/genesis.json")["recoveries"]] == [height]
+    guard = json.loads(project.shell("validator-2", "psephos guard show validator-2 --json"))
+    assert guard["floor"] == height > 0
     until(lambda: project.get("/ready")["journal_depth"] == 0, "the lost vote is delivered again")
     project.vote()
 
