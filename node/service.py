@@ -264,6 +264,7 @@ class Service:
         finally:
             await server.stop()
             await self._network.stop()
+            self._runtime.abandon_checks()
             self._disk.close()
             log.info("stopped at height %d", self.chain.head.number)
 

@@ -175,6 +175,10 @@ class Runtime:
         """
         self.engine = self._make_engine(now_ms=self._now_ms())
 
+    def abandon_checks(self) -> None:
+        """Stop the checks of proposed blocks, which run beside `handle`. Call this before the database closes."""
+        self._checks.abandon_all()
+
     # -- events --------------------------------------------------------------------------------------------------
 
     def deadline_ms(self) -> int | None:

@@ -2,22 +2,25 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 import httpx
 import pytest
 
+from chain.transaction import Transaction, sign_transaction
 from node.config import load_config
 from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
 from node.runtime.inbox import BULK_MAX, InboxEvent
 from node.service import Service
+from node.storage.ledger import Ledger
 from serving.process.tasks import cancel_and_wait, supervise
 from tests.support.cluster.organiser import in_process
 from tests.support.cluster.ports import free_ports
 from tests.support.node.peers import DEADLINE_S, Node, PeerGroup, key_of, until
+from tests.support.node.runtime_network import MemoryDatabase
 
 NO_TRANSACTIONS = payloads.pack_transactions([])
 ONE_HASH = payloads.pack_hashes([bytes(32)])
@@ -118,6 +121,42 @@ async def test_a_poll_for_a_block_that_does_not_come_returns_no_blocks(config_pa
     async with httpx.AsyncClient(timeout=DEADLINE_S, trust_env=False) as client:
         response = await client.post(f"http://{load_config(config_path).rpc.bind}", json=poll)
     assert response.json()["result"] == []
+
+
+@pytest.mark.parametrize("config_path", [3], indirect=True)
+async def test_the_check_of_a_block_ends_before_the_database_closes(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A check that went on would fail to read, and the node would log a bug that does not exist."""
+    genesis = service.chain.genesis
+    transfer = sign_transaction(key_of(1), chain_id=genesis.chain_id, nonce=0, to=bytes(20), gas_limit=21_000)
+    proposer = Ledger(MemoryDatabase(), genesis)
+    block = proposer.build([transfer], miner=proposer.proposer(1, 0), timestamp=genesis.timestamp).executed.block
+    checks = service._runtime._checks
+    close = service._disk.close
+    is_closed = asyncio.Event()
+    tasks: list[asyncio.Task[object] | None] = []
+
+    def close_and_tell() -> None:
+        close()
+        is_closed.set()
+
+    async def recover_too_late(_transactions: Sequence[Transaction]) -> None:
+        tasks.append(asyncio.current_task())
+        await is_closed.wait()
+
+    monkeypatch.setattr(service._disk, "close", close_and_tell)
+    monkeypatch.setattr(checks, "_recover_senders", recover_too_late)
+    checks.begin(block, fresh=True)
+    await until(lambda: tasks)
+    (check,) = tasks
+    assert check is not None
+    assert service._stop is not None
+    service._stop.over.set()
+    await until(is_closed.is_set)
+    await until(check.done)
+    assert checks.take_verdicts() == []
+    assert service._runtime.bugs.count == 0
 
 
 def test_a_node_that_cannot_start_says_why_without_a_traceback(config_path: Path) -> None:
