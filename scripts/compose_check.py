@@ -6,9 +6,11 @@ file shows.
 
 import json
 import os
+import re
 import shutil
 import subprocess  # nosec B404 # it runs psephos
 import sys
+import tarfile
 import tempfile
 import time
 import uuid
@@ -415,6 +417,13 @@ def check_lost_volume(project: Project) -> None:
     of_secrets = back_up.replace("tar validator-2", "tar init").replace("validator-2", "gateway-secrets")
     assert paste_block(of_secrets.replace("node.key", "master.secret")), "the build of `init` prints into the archive"
     project.vote()
+
+    project.shell("validator-2", "echo >> validator-2/trustee.json; rm validator-2/node.key")
+    newer = project.shell("validator-2", "sha256sum validator-2/trustee.json")
+    assert paste_block(restore.replace("backups/validator-2-DATE.tar", str(archive)))
+    assert newer
+    assert project.shell("validator-2", "sha256sum validator-2/trustee.json") == newer
+    project.vote()
     assert "but 4 validators and 2 gateways were asked for" in compose_fails(*FOUR, "run", "--rm", "init")
 
 
@@ -434,6 +443,55 @@ def check_recovery(project: Project) -> None:
     assert guard["floor"] == height > 0
     until(lambda: project.get("/ready")["journal_depth"] == 0, "the lost vote is delivered again")
     project.vote()
+
+
+def for_gateway(heading: str) -> str:
+    """The guide's block under this heading, changed for the volume `gateway` as its table says."""
+    (block,) = blocks_under(heading)
+    return block.replace("validator-2", "gateway").replace("node.key", "gateway.toml")
+
+
+def lose_pending_votes(project: Project, election: int, back_up: str) -> None:
+    """Back the gateway's volume up, lose it with pending votes, and restore it. The result must admit the loss."""
+    url = project.urls["gateway"]
+
+    def vote(voter: str, choice: int, wait_s: int) -> int:
+        ballot = {"election_id": election, "voter_id": voter, "choice": choice}
+        return HTTP.post(f"{url}/api/votes/submit", json=ballot, headers={"prefer": f"wait={wait_s}"}).status_code
+
+    body = {"election_id": election, "title": "Lost", "options": ["a", "b"], "kinds": "open", "delivery_grace_s": 4}
+    HTTP.post(f"{url}/api/elections", json=body).raise_for_status()
+    assert [vote(voter, 0, wait_s=30) for voter in ("ada", "bo")] == [200, 200]
+    assert paste_block(back_up)
+    project.kill_all(list(VALIDATORS))  # one that ran on would have the votes, too
+    assert [vote(voter, 1, wait_s=0) for voter in ("cy", "di", "ed")] == [202, 202, 202]
+    compose("rm", "--stop", "--force", "gateway", "init")
+    docker("volume", "rm", f"{compose_guide.PROJECT}_gateway")
+    assert paste_block(compose_guide.filled_in(for_gateway("A lost volume")))
+
+    def reports_the_loss() -> bool:
+        conditions = project.get("/ready")["conditions"]
+        return any(one["code"] == "journal-loss" and str(election) in one["message"] for one in conditions)
+
+    until(reports_the_loss, "the gateway reports `journal-loss`")
+    HTTP.post(f"{url}/api/elections/{election}/close").raise_for_status()
+    path = f"/api/votes/results?election_id={election}"
+    until(lambda: not project.get(path)["preliminary"], "the result is final")
+    assert (project.get(path)["delivery"], project.get(path)["total"]) == ("timed-out", 2)
+
+
+def check_lost_journal(project: Project) -> None:
+    """A gateway that is restored by the guide reports its lost votes, also if an older archive holds a journal."""
+
+    def packed_folders() -> set[str]:
+        with tarfile.open(max(Path("backups").glob("gateway-[0-9]*.tar"))) as archive:
+            return {Path(member.name).name for member in archive if member.isdir()}
+
+    back_up = for_gateway("A backup of a volume")
+    lose_pending_votes(project, 6001, back_up)
+    assert not packed_folders() & {"journal", "spool", "callbacks"}
+    lose_pending_votes(project, 6002, re.sub("--exclude (journal|spool|callbacks) ", "", back_up))  # as in 2.5.3
+    assert "journal" in packed_folders()
 
 
 def check_other_projects(_: Project) -> None:
@@ -534,7 +592,8 @@ def main(clone: Path, mode: str) -> None:
         checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
         checks += [check_monitoring_files, check_crash, check_pause, check_by_hand, check_down_and_up, check_tools]
         checks += [check_lost_site, check_fork_alarm]
-        checks += [check_lost_volume, check_recovery, check_plan, check_large_record, check_other_projects]
+        checks += [check_lost_volume, check_recovery, check_plan, check_large_record]
+        checks += [check_lost_journal, check_other_projects]
         with witness("scripts/compose_check.py"):
             run_checks(checks, *PROFILES)
     say("passed")

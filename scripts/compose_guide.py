@@ -52,7 +52,7 @@ def filled_in(script: str) -> str:
     """The script with a reader's values: validator 2, and the newest backup in the current folder."""
 
     def newest(name: re.Match[str]) -> str:
-        return str(max(Path().glob(name[0].replace("DATE", "*[0-9]"))))
+        return str(max(Path().glob(name[0].replace("DATE", "[0-9]*[0-9]"))))
 
     return re.sub(r"backups/\S+-DATE\S*", newest, script.replace("validator-N", "validator-2"))
 
