@@ -176,8 +176,8 @@ def while_it_runs(disaster: Disaster) -> None:
 def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> None:
     page, cluster = commands("When the newest blocks are lost"), disaster.cluster
     stop, stop_nodes, verify, ask = page[:3], page[3:7], page[7:9], page[9]
-    restore, tell_readers = page[10:14], page[14:16]
-    start_nodes, rewind, start, mirror = page[16:21], page[21:25], page[25:29], page[29:]
+    restore, tell_readers = page[10:12], page[12:14]
+    start_nodes, rewind, start, mirror = page[14:19], page[19:23], page[23:27], page[27:]
     disaster.run(("host-1", f"psephos bootnode --config {cluster.data_dir}/bootnode/bootnode.toml &"))
     disaster.run(*start_nodes, *start[:3], ("host-5", mirror[1][1].replace("votes-2", "votes")))
     lost = before_the_loss(disaster, start[3])
@@ -185,6 +185,8 @@ def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> No
     disaster.run(*stop * in_time, *stop_nodes)
     decrypted = disaster.decrypted()
     disaster.run(*verify)
+    with pytest.raises(subprocess.CalledProcessError):
+        disaster.run(restore[1])  # HEIGHT is not put in. The copy must keep its name for the next attempt
     disaster.choose_point(ask)
     disaster.run(*((host, line) for host in HOSTS for _, line in restore), *tell_readers, *start_nodes)
     if not in_time:
@@ -215,5 +217,5 @@ def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> No
     assert sorted(ids) == sorted(disaster.records)
     assert "nothing to do" in disaster.run(("host-1", "psephos rewind validator --yes"))[0]
     with pytest.raises(subprocess.CalledProcessError):
-        disaster.run(*restore[:2])  # a repeat of the recovery
+        disaster.run(*restore)  # a repeat of the recovery
     assert (disaster.folder / "host-1" / "validator" / "guard").exists()

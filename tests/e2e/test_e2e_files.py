@@ -100,7 +100,7 @@ def test_the_table_has_every_file_and_what_it_backs_up_is_enough(
 
     cluster.verb("down")
     restore(folders["node"], "node", "Backup and restore", tmp_path / "host-3")
-    restore(folders["gateway"], "gateway", "Restoring a gateway", tmp_path / "host-5")
+    restore(folders["gateway"], "gateway", "If nothing has survived", tmp_path / "host-5")
     (tmp_path / "host-3/lost/chain").rename(folders["node"] / "chain")  # it has no peers to fetch that from
     in_process(None, "guard", "resume", str(folders["node"]), "--yes")
     (folders["gateway"] / "master.secret").rename(tmp_path / "forgotten")

@@ -71,6 +71,32 @@ def test_a_local_network_is_copied_and_put_back(network: Cluster, tmp_path: Path
     assert vote(network, "after the restore") == 2
 
 
+@pytest.mark.parametrize("tar", ["tar", "bsdtar"])
+def test_a_folder_outside_the_checkout_is_copied_and_put_back(network: Cluster, tar: str, tmp_path: Path) -> None:
+    """The blocks are changed as the guide's text says. macOS has bsdtar."""
+    tool(tar)
+    checkout = network.data_dir.parent
+
+    def follow(block: str) -> None:
+        block = block.replace("make down", 'make down ARGS="--data-dir ../net"').replace("tar -", f"{tar} -")
+        run_block(block, network, checkout)
+
+    outside = Cluster(tmp_path / "net", validators=1)
+    try:
+        outside.up()
+        vote(outside, "before the copy")
+        follow(PACK.replace(" data)", " -C .. net)"))
+        (archive,) = tmp_path.glob("*.tgz")
+        outside.up()
+        vote(outside, "after the copy")
+        restore = restoring(archive).replace(" data/", " net/").replace(" data ", " ../net ")
+        follow(restore.replace('-xzf "$copy"', '-xzf "$copy" -C ..'))
+        outside.up()
+        assert vote(outside, "after the restore") == 2
+    finally:
+        outside.destroy()
+
+
 def test_a_backup_after_a_loss_replaces_no_archive(network: Cluster, shell: str, tmp_path: Path) -> None:
     checkout = network.data_dir.parent
     (elsewhere := tmp_path / "elsewhere").mkdir()

@@ -180,9 +180,9 @@ class Hosts:
         url = f"http://{_address(host)}:{self.port(8000)}{path}"
         return self.http.get(url, headers={"authorization": f"Bearer {self.key}"}).json()
 
-    def post(self, path: str, document: dict[str, object], host: str = "host-5") -> httpx.Response:
+    def post(self, path: str, document: dict[str, object], host: str = "host-5", wait_s: int = 20) -> httpx.Response:
         """Send a request to the gateway, with the backend's API key."""
-        headers = {"authorization": f"Bearer {self.key}", "prefer": "wait=20"}
+        headers = {"authorization": f"Bearer {self.key}", "prefer": f"wait={wait_s}"}
         url = f"http://{_address(host)}:{self.port(8000)}{path}"
         return self.http.post(url, json=document, headers=headers, timeout=30)
 
@@ -338,6 +338,36 @@ def says_too_few_sign(hosts: Hosts, host: str, *, is_lost: bool) -> None:
     until(refuses, 60, f"{url} is 503, and says why")
     metrics = re.findall(r"metrics on (\S+)", hosts.log(host))[-1]
     assert f"psephos_guard_lost {int(is_lost)}" in hosts.http.get(metrics).text
+
+
+@needs_loopback_addresses
+def test_a_gateway_that_has_lost_one_file_keeps_its_pending_votes(hosts: Hosts) -> None:
+    """The gateway's error names a page, whose first block must restore the file, and touch nothing else."""
+    hosts.go_live()
+    election = {"election_id": ELECTION, "title": "Restore", "options": ["a", "b"], "kinds": "open"}
+    hosts.post("/api/elections", election).raise_for_status()
+    hosts.vote()
+    hosts.run("host-5", f"{backup_command()} > host-5.tgz && echo '# newer' >> gateway/gateway.toml")
+    for host in VALIDATORS:  # all, so that only the journal has the next votes
+        hosts.stop(host, "node", signal.SIGKILL)
+    for voter in ("ada", "bo", "cy"):
+        ballot: dict[str, object] = {"election_id": ELECTION, "voter_id": voter, "choice": 0}
+        assert hosts.post("/api/votes/submit", ballot, wait_s=0).status_code == 202
+    hosts.stop("host-5", "gateway", signal.SIGKILL)
+    hosts.run("host-5", "rm gateway/master.secret")
+    hosts.run("host-5", "systemctl start psephos-gateway")
+    until(lambda: "docs/guides/restore-gateway.md" in hosts.log("host-5", "gateway"), 60, "the error names the page")
+
+    for host, line in commands("Restoring a gateway")[:3]:
+        hosts.run(host, line)
+    for host in VALIDATORS:
+        hosts.run(host, "systemctl start psephos-validator")
+    hosts.run("host-5", "curl -fsS http://127.0.0.1:8000/ready?max_level=1")
+    assert hosts.run("host-5", "tail -n 1 gateway/gateway.toml") == "# newer\n"
+    hosts.post(f"/api/elections/{ELECTION}/close", {}).raise_for_status()
+    results = f"/api/votes/results?election_id={ELECTION}"
+    until(lambda: hosts.get(results)["delivery"] == "complete", 60, "the result is complete")
+    assert [row["count"] for row in hosts.get(results)["results"]] == [3, 1]
 
 
 @needs_loopback_addresses
