@@ -461,6 +461,33 @@ def settings_and_keys(machines: Machines) -> str:
     return "".join(machines.run(host, line) for host in (*VALIDATORS, *GATEWAYS, "host-7", "admin"))
 
 
+def monitor_beside_other_alerts(machines: Machines) -> None:
+    """Step 7 meets an `alerts.yml` that is not ours, and a strict umask. All our rules must load."""
+    other = "groups: []\n"
+    machines.run("admin", f"printf '{other}' > /etc/prometheus/alerts.yml")
+    settings = machines.run("admin", "cat /etc/prometheus/prometheus.yml")
+    machines.run("admin", "umask 077\n" + script("7. Start monitoring")[0])
+    prometheus_finds(machines, 'sum(up{job=~"psephos-.*"}) == 14')
+    groups = json.loads(machines.run("admin", "curl -fsS http://localhost:9090/api/v1/rules"))["data"]["groups"]
+    loaded = [rule["name"] for group in groups for rule in group["rules"] if rule["type"] == "alerting"]
+    ours = re.findall(r"- alert: (\w+)", machines.run("admin", "cat /opt/psephos/deploy/helm/alerts.yml"))
+    assert "PsephosBackupOld" in ours
+    assert sorted(loaded) == sorted(ours)
+    assert machines.run("admin", "cat /etc/prometheus/{alerts,prometheus}.yml.~1~") == other + settings
+
+
+def back_up_one_more_host(machines: Machines) -> None:
+    """Step 8 is pasted without host-6, and then with it. It must show the kept list, and where to change it."""
+    (back_up,) = script("8. Make a backup")
+    machines.run("admin", back_up.replace("host-5 host-6", "host-5"))
+    printed = machines.run("admin", back_up)
+    assert 'GATEWAYS="host-5"\n' in printed
+    assert re.search("/etc/psephos/backup.env is kept.*edit that file", printed)
+    machines.run("admin", f"test ! -e {ARCHIVES}/gateways/host-6.tgz")
+    machines.run("admin", f"sed -i 's/host-5/& host-6/' /etc/psephos/backup.env\n{back_up}")
+    machines.run("admin", f"test -s {ARCHIVES}/gateways/host-6.tgz")
+
+
 def test_blocks_that_are_pasted_again_keep_keys_settings_and_guards(machines: Machines) -> None:
     prepare = ("2. Install Psephos", "3. Make the keys", "4. Write the configuration")
     start = "5. Start the processes"
@@ -475,15 +502,22 @@ def test_blocks_that_are_pasted_again_keep_keys_settings_and_guards(machines: Ma
     paste(machines, start)
     machines.run("host-3", "cd /srv/psephos/validator; test ! -e node.toml; rmdir guard")
     assert "host-2 has node.toml already" in paste(machines, start)
-    assert '"status":"confirmed"' in paste(machines, "6. Check the network", *finish)
+    assert '"status":"confirmed"' in paste(machines, "6. Check the network")
+    monitor_beside_other_alerts(machines)
+    back_up_one_more_host(machines)
 
     machines.run("admin", "".join(script("Rotating an API key")))  # this revokes `api.key`
     (_, make_folder), (_, copy_gateway), (_, make_key), *_ = commands("Adding a gateway")
     machines.run("host-7", make_folder)
+    make_key = f"cd /srv/psephos; /opt/psephos/.venv/bin/{make_key}"
+    machines.run("host-7", make_key)  # too early
+    machines.run("admin", copy_gateway, code=1)
+    machines.run("host-7", "rm /srv/psephos/gateway/gateway.key")  # the guide's way to begin again
     machines.run("admin", copy_gateway)
-    machines.run("host-7", f"cd /srv/psephos; /opt/psephos/.venv/bin/{make_key}; echo '# ours' >> gateway/gateway.toml")
+    machines.run("host-7", f"{make_key}; echo '# ours' >> gateway/gateway.toml")
+    assert machines.run("host-7", f"cat {SECRET}") == machines.run("host-5", f"cat {SECRET}")
     machines.run("host-5", "echo '# ours' >> /etc/nginx/conf.d/psephos.conf")
-    machines.run("admin", "echo '# ours' | tee -a /etc/prometheus/prometheus.yml /etc/psephos/backup.env")
+    machines.run("admin", "echo '# ours' | tee -a /etc/prometheus/{prometheus,alerts}.yml /etc/psephos/backup.env")
     for host in VALIDATORS:  # so that their guards stand still
         machines.run(host, "systemctl stop psephos-validator; echo >> /srv/psephos/validator/genesis.json")
     machines.run("host-4", "rm /srv/psephos/validator/guard")  # as after a restore
