@@ -1,6 +1,5 @@
 """Runs the documents' shell blocks that need no more than one validator. Only ports and placeholders are changed."""
 
-import json
 import re
 import shlex
 import sqlite3
@@ -17,6 +16,7 @@ from serving.disk.keyfiles import store_key
 from tests.support.cluster.mailbox import mailbox
 from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
 from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until, with_cluster_ports
+from tests.support.docs.documents import section
 from tests.support.docs.shell_blocks import blocks_under, paste, run_block
 from tests.support.pages.election_pages import rows_of
 from tests.support.readers.outside_checkers import install_javascript
@@ -50,8 +50,8 @@ def folder(network: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_an_election_is_held_from_the_command_line(network: Cluster, folder: Path) -> None:
-    meeting = {"election_id": 42, "title": "Board", "options": ["Ada", "Bo"], "kinds": "open", "credentials": "codes"}
-    Path("meeting.json").write_text(json.dumps(meeting))
+    (meeting,) = re.findall(r"(?ms)^```json\n(.*?)^```$", section("Elections from the command line"))
+    Path("meeting.json").write_text(meeting)
     Path("members.csv").write_text("".join(f"Member {letter}\n" for letter in "abcdefghijklmnopq"))
     steps = "".join(blocks_under("Elections from the command line"))
     run_block(steps.replace(" ID", " 42").replace("SLIP", "17"), network, folder)
@@ -65,7 +65,7 @@ def test_links_and_reminders_are_mailed(network: Cluster, folder: Path) -> None:
     Path("password.txt").write_text("right\n")
     for words in (
         "create 7 --title Trees --option ash --option elm --kind open --codes --closes 1h",
-        f"codes 7 --voters roll.csv --out links.csv --table table.csv --site {network.gateway_url}",
+        f"codes 7 --voters roll.csv --out slips.csv --table table.csv --site {network.gateway_url}",
     ):
         in_process(network, "election", *words.split())
     block = "".join(blocks_under("Sending mail")).replace(" ID ", " 7 ")
@@ -113,8 +113,7 @@ def test_receipts_are_fetched_and_checked(network: Cluster, folder: Path) -> Non
 
 
 def test_the_chain_is_mirrored(network: Cluster, folder: Path) -> None:
-    (block,) = blocks_under("The chain in SQL")
-    for line in block.splitlines():
+    for line in map(str.strip, blocks_under("The chain in SQL")):
         if "postgresql" not in line:
             line = re.sub(r"10\.0\.0\.\d", "127.0.0.1", line)
             run_block(line if "--until" in line else f"{line} --until head", network, folder)  # instead of Ctrl-C
