@@ -34,7 +34,7 @@ FROM ${BASE_IMAGE}
 LABEL org.opencontainers.image.title="psephos" \
       org.opencontainers.image.description="A proof-of-authority validator network with a gateway for ballots and Merkle anchors" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.version="2.5.3" \
+      org.opencontainers.image.version="2.5.4" \
       org.opencontainers.image.documentation="docs/index.md"
 # Remove the package installers. Create all mount points, since a new volume inherits its mount point's owner.
 RUN python -m pip uninstall --yes --quiet --root-user-action=ignore pip setuptools wheel \

@@ -30,7 +30,7 @@ help:
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
 	@echo "make test-netns    partitions, and 'Going to production' (needs root, ip, iptables, chromium and that page's packages)"
 	@echo "make test-power    cut the power of real processes and after commands (needs FUSE; SHORT=1 for a part)"
-	@echo "make test-upgrade  upgrade a running network of release 2.5.2, go back, upgrade it again, and change its rules (needs git)"
+	@echo "make test-upgrade  upgrade a running network of release 2.5.3, go back, upgrade it again, and change its rules (needs git)"
 	@echo "make test-kubernetes  the Helm chart on a real cluster, while pods and hosts die (needs kubectl and helm)"
 	@echo "make test-long     kill a validator at each disk sync, and kill processes 200 times (up to 45 minutes)"
 	@echo "make sim      simulate whole networks with faults, from new seeds (or ARGS='--seeds 1000 --from 0')"

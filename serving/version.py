@@ -3,4 +3,4 @@
 tests/repository/test_release.py holds that pyproject.toml, the Dockerfile and the chart name the same.
 """
 
-VERSION = "2.5.3"
+VERSION = "2.5.4"

@@ -1016,7 +1016,7 @@ class HealthResponse(Response):
     service: Annotated[str, Field(examples=["psephos-gateway"])]
     name: Annotated[str, Field(examples=["gateway"])]
     height: Height
-    version: Annotated[str, Field(description="the release of Psephos", examples=["2.5.3"])]
+    version: Annotated[str, Field(description="the release of Psephos", examples=["2.5.4"])]
     genesis_hash: BlockHash
     address: Annotated[str, Field(description="the gateway's account", examples=[ADDRESS])]
     fingerprints: Annotated[

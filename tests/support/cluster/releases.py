@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.5.2"
-LAST_COMMIT = "432d525ec9143da9a900d5a5cd4092bd8a3ec0a4"
+LAST_RELEASE = "2.5.3"
+LAST_COMMIT = "0b22bbc07da406da984db8d193f875710c8c65ac"
 WITHIN_S = 180
 
 
